@@ -123,3 +123,8 @@ CROSS_SHARD_QUERIES_LEVEL = 6
 """Leaders validate a transaction's queries across shards, and replicas recognize its parts."""
 REPLICA_COMPARISON_LEVEL = 6
 """Every node computes the digests with which scrubs compare replicas."""
+
+# Level 7
+
+FINDS_ANCHOR_LEVEL = 7
+"""Replicas find the anchor of a request that has only an id, while they apply its command."""

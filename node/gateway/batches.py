@@ -15,7 +15,7 @@ import msgspec
 
 from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
-from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
 from ...api._internal.wire.status import as_repeatable, to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
@@ -24,7 +24,7 @@ from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
-from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..router.anchors import anchor_to_use, can_find_anchor, first_attempts_ms, lacks_anchor, sending_time_ms
 from ..router.ordered_commands import run_in_order
 from ..router.outcomes import applied_outcome
 from ..router.records import get_response, header_of, is_stale, stale_header_of
@@ -81,6 +81,7 @@ class BatchCommand(msgspec.Struct):
     operations: list[bytes] = msgspec.field(default_factory=list)
     mutations: list[Mutation] = msgspec.field(default_factory=list)
     has_patches: bool = False
+    finds_anchor: bool = False
 
     def command(self) -> Command:
         operations = b"".join(self.operations)
@@ -91,6 +92,7 @@ class BatchCommand(msgspec.Struct):
             len(self.operations),
             owner=self.owner,
             has_patches=self.has_patches,
+            finds_anchor=self.finds_anchor,
         )
 
 
@@ -154,7 +156,7 @@ class BatchInProgress:
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
-                if each.anchor in NO_ANCHORS and each.has_callers_id:
+                if each.has_callers_id and lacks_anchor(each.anchor):
                     unanchored.setdefault(each.partition, []).append(each)
         anchoring = [(lacking, by_partition.pop(partition)) for partition, lacking in unanchored.items()]
         independent: list[BatchCommand] = []
@@ -322,6 +324,9 @@ class BatchInProgress:
     async def _anchor_and_run(self, unanchored: Sequence[BatchCommand], commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition. The caller has given those in `unanchored` an id, but no anchor."""
         group = group_of_partition(commands[0].partition)
+        if len(commands) == 1 and can_find_anchor(commands[0].anchor, self._owner, self._topology().feature_level):
+            await self._run_finding_anchor(group, commands[0])
+            return
         anchors: list[int] = []
         try:
             count = per_slice(OPERATION_WORK)
@@ -335,17 +340,30 @@ class BatchInProgress:
             return
         if self._is_large:
             await next_slice()
+        answered = set()
         for command, anchor in zip(unanchored, anchors, strict=True):
-            if command.anchor == ANCHOR_WANTED:
-                self._fail(command.positions, wanted_anchor(anchor))
-            else:
-                command.anchor = anchor
-        answered = {each.positions[0] for each in unanchored if each.anchor == ANCHOR_WANTED}
+            try:
+                command.anchor = anchor_to_use(command.anchor, anchor)
+            except InvalidRequest as error:
+                self._fail(command.positions, error)
+                answered.add(command.positions[0])
         commands = [each for each in commands if each.positions[0] not in answered]
         if self._need_order(commands):
             await self._run_in_order(commands)
         else:
             await self._run_independent(commands)
+
+    async def _run_finding_anchor(self, group: int, command: BatchCommand) -> None:
+        """Run the only command of a partition. Several would need their real anchors to name their predecessors."""
+        if self._is_large:
+            await next_slice()
+        try:
+            command.anchor = await sending_time_ms(self._router, group, self._deadline)
+        except RingholdError as error:
+            self._fail(command.positions, error)
+            return
+        command.finds_anchor = True
+        await self._run_at_once([command])
 
     def _linked(self, commands: Sequence[BatchCommand]) -> list[int]:
         """The positions of the commands whose ids derive from `_callers_id`; empty unless there are several.

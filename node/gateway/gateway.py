@@ -15,7 +15,7 @@ import msgspec
 
 from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.proximity import Proximity
-from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
+from ...api._internal.wire.commands import PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
 from ...api._internal.wire.read_tokens import reads_in, spans_shards
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
@@ -42,7 +42,7 @@ from ..replication.groups import Groups
 from ..replication.liveness import Liveness
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
-from ..router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..router.anchors import can_find_anchor, first_anchor_ms, lacks_anchor, sending_time_ms
 from ..router.outcomes import applied_outcome, check_answered, read_outcome
 from ..router.records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
 from ..router.response_memory import ResponseMemory
@@ -283,7 +283,7 @@ class Gateway:
             check_enabled(operation, topology.feature_level)
             command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
             partition = partition_of(request.key, topology.partitions)
-            if command.anchor_ms in NO_ANCHORS and request.request_id:
+            if request.request_id and lacks_anchor(command.anchor_ms):
                 await self._anchor(command, partition, deadline)
             applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             result = applied_outcome(applied, changes=1).results[0]
@@ -296,12 +296,18 @@ class Gateway:
         return response
 
     async def _anchor(self, command: Command, partition: int, deadline: float) -> None:
-        """Anchor a command whose caller has chosen its id, and so may repeat the request at any gateway."""
-        group = group_of_partition(partition)
-        (anchor_ms,) = await first_attempts_ms(self.router, group, [command.request_id], command.owner, deadline)
-        if command.anchor_ms == ANCHOR_WANTED:
-            raise wanted_anchor(anchor_ms)
-        command.anchor_ms = anchor_ms
+        """Anchor a command of one partition whose caller has chosen its id, and so may repeat it at any gateway."""
+        if can_find_anchor(command.anchor_ms, command.owner, self._topology().feature_level):
+            command.anchor_ms = await sending_time_ms(self.router, group_of_partition(partition), deadline)
+            command.finds_anchor = True
+        else:
+            await self._learn_anchor(command, partition, deadline)
+
+    async def _learn_anchor(self, command: Command, partition: int, deadline: float) -> None:
+        """Give such a command its real anchor, which takes a read and a commit."""
+        command.anchor_ms = await first_anchor_ms(
+            self.router, group_of_partition(partition), command.request_id, command.anchor_ms, command.owner, deadline
+        )
 
     async def _patch_and_read(
         self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
@@ -371,6 +377,8 @@ class Gateway:
         owner = owner_at(topology.feature_level, user)
         command = Command(request.request_id, request.anchor, is_resolve=True, owner=owner)
         partition = partition_of(request.key, topology.partitions)
+        if command.anchor_ms in PROVISIONAL_ANCHORS:
+            await self._learn_anchor(command, partition, deadline)
         applied = await self.router.propose(group := group_of_partition(partition), command, deadline)
         check_answered(applied)
         outcome = read_outcome(applied)
@@ -517,12 +525,15 @@ class Gateway:
         owner = owner_at(topology.feature_level, user)
         has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
         command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
-        if command.anchor_ms in NO_ANCHORS and request.request_id:
-            await self._anchor(command, partition, deadline)
+        needs_anchor = bool(request.request_id) and lacks_anchor(command.anchor_ms)
         other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
         if other_key is None and validation is None:
+            if needs_anchor:
+                await self._anchor(command, partition, deadline)
             applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
+        if needs_anchor:
+            await self._learn_anchor(command, partition, deadline)
         if other_key is not None and topology.feature_level < TRANSACTIONS_LEVEL:
             raise cross_partition(keys[0], other_key, topology.partitions)
         make_plan = plan_transaction if validation is None else plan_across_shards

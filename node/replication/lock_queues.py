@@ -188,7 +188,8 @@ class LockQueues:
                 and machine.transactions.has_ended(step.attempt, step.decide.attempt_anchor_ms, rows)
             ):
                 return True
-            return rows.get(machine.dedupe.key(command, rows)) is not None
+            key = machine.outcome_key(command, rows)
+            return key is None or rows.get(key) is not None
         except Damaged:
             return True  # applying it reports the damage
 

@@ -1,43 +1,79 @@
 """Gives all attempts of a request that has an id, but no anchor, the same anchor: the log time of the first (P3).
 
-An *anchor* is the log time from which a request's outcome is kept for retries.
-
-Resolving an unknown request stores the log time under its id, and every repetition returns that time. This serves as a
-*note* that is written once, with commands that the replicas of every release know. A note needs an anchor itself, so
-log time is divided into *periods* as long as the window. The first attempt leaves its note in the next period, where
-those of both periods find it. See docs/internals/network.md.
+The partition keeps that time in a *note* (statemachine/anchor_notes.py). Usually the command itself finds or writes the
+note, in one round of consensus. The gateway must instead learn the anchor beforehand if the request has several steps
+or commands, or if a replica may not know such commands. It then resolves the note's name: resolving an unknown request
+stores the log time, and every repetition returns that time. See docs/internals/network.md.
 """
 
 from collections.abc import Sequence
 
-from xxhash import xxh3_128_digest
-
-from ...api._internal.wire.commands import ANCHOR_WANTED
+from ...api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
 from ...api.errors import Reason, RingholdError, error_for
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS
+from ...ring.feature_levels import FINDS_ANCHOR_LEVEL
+from ..statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
+from ..statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 from ..statemachine.operations import Command
 from .outcomes import check_answered, read_outcome
 from .router import Router
 
-NO_ANCHORS = (0, ANCHOR_WANTED)
+EARLIER_ATTEMPTS_MS_MAX = MINUTE_MS
+"""How long before the attempt that got a provisional anchor the first one may have been, for that anchor to expire in
+time. Beyond it, the caller has only the guarantee of a request without an anchor: five minutes from the first attempt.
+"""
+
+EXPIRED_ANCHOR = 1
 
 
-def wanted_anchor(anchor_ms: int) -> RingholdError:
-    """The error that tells a client its anchor. It asks with ANCHOR_WANTED, so that it can resolve a lost attempt."""
-    message = "nothing was applied: send the request again with the anchor of this error"
-    return error_for(Reason.REQUEST_EXPIRED, message, {"anchor": str(anchor_ms)})
+def lacks_anchor(anchor_ms: int) -> bool:
+    """Whether the anchor in a request is no log time, so that the notes decide."""
+    return anchor_ms in (0, ANCHOR_WANTED) or anchor_ms in PROVISIONAL_ANCHORS
+
+
+def can_find_anchor(anchor_ms: int, owner: bytes | None, feature_level: int) -> bool:
+    """Whether the only command of a request with this anchor may find the real one itself."""
+    return anchor_ms == 0 and owner is not None and feature_level >= FINDS_ANCHOR_LEVEL
+
+
+async def sending_time_ms(router: Router, group: int, deadline: float) -> int:
+    """The anchor of a command that `finds_anchor`: the present log time. Raises Unavailable or Overloaded."""
+    now_ms = router.recent_log_time_ms(group) or (await router.read(group, (), deadline)).log_time_ms
+    check_in_time(router, deadline)
+    return max(1, now_ms)
+
+
+async def first_anchor_ms(
+    router: Router, group: int, request_id: bytes, given_ms: int, owner: bytes | None, deadline: float
+) -> int:
+    """The anchor of a request whose own, `given_ms`, is lacking. Raises as `first_attempts_ms` and `anchor_to_use`."""
+    (first_ms,) = await first_attempts_ms(router, group, [request_id], owner, deadline)
+    return anchor_to_use(given_ms, first_ms)
+
+
+def anchor_to_use(given_ms: int, first_ms: int) -> int:
+    """The anchor of a request that has brought `given_ms`, and whose note has `first_ms`.
+
+    Raises InvalidRequest, with the anchor, for a client that asks for it so that it can resolve a lost attempt.
+    """
+    if given_ms == ANCHOR_WANTED:
+        message = "nothing was applied: send the request again with the anchor of this error"
+        raise error_for(Reason.REQUEST_EXPIRED, message, {"anchor": str(first_ms)})
+    if given_ms in PROVISIONAL_ANCHORS:
+        earliest_ms = max(EXPIRED_ANCHOR, given_ms - PROVISIONAL_ANCHORS.start - EARLIER_ATTEMPTS_MS_MAX)
+        if earliest_ms < first_ms - DEDUPE_WINDOW_MS:  # the note is new, and an earlier one may have expired
+            return EXPIRED_ANCHOR
+    return first_ms
 
 
 async def first_attempts_ms(
     router: Router, group: int, request_ids: Sequence[bytes], owner: bytes | None, deadline: float
 ) -> list[int]:
-    """The anchor of each request. Raises Unavailable or Overloaded; no record has changed then."""
+    """The time in the note of each request. Raises Unavailable or Overloaded; no record has changed then."""
     now_ms = (await router.read(group, (), deadline)).log_time_ms
-    names = [b"first/" + xxh3_128_digest(each) for each in request_ids]
+    names = [note_name(each) for each in request_ids]
     while True:
-        start_ms = now_ms - now_ms % DEDUPE_WINDOW_MS
-        end_ms = start_ms + DEDUPE_WINDOW_MS
-        notes = [Command(name, max(1, at), is_resolve=True, owner=owner) for name in names for at in (start_ms, end_ms)]
+        start_ms, end_ms = places_ms = note_places_ms(now_ms, now_ms)
+        notes = [Command(name, max(1, at), is_resolve=True, owner=owner) for name in names for at in places_ms]
         noted_ms = []
         answered_ms = []
         for applied in await router.propose_many([(group, each) for each in notes], deadline):
@@ -49,16 +85,19 @@ async def first_attempts_ms(
         now_ms = max(answered_ms)
         # Otherwise the period has ended meanwhile, or a new leader is behind the time that was read.
         if start_ms <= now_ms < end_ms:
+            check_in_time(router, deadline)
             pairs = zip(noted_ms[::2], noted_ms[1::2], strict=True)
-            return [max(1, _anchor_ms(present, following, start_ms, now_ms)) for present, following in pairs]
+            return [max(1, _first_attempt_ms(pair, places_ms, now_ms)) for pair in pairs]
 
 
-def _anchor_ms(present_ms: int, following_ms: int, start_ms: int, now_ms: int) -> int:
-    """Choose the first attempt's time, from the notes of the present period and of the following one.
+def _first_attempt_ms(noted_ms: Sequence[int], places_ms: Sequence[int], now_ms: int) -> int:
+    for each_ms, place_ms in zip(noted_ms, places_ms, strict=True):
+        if names_first_attempt(each_ms, place_ms, now_ms):
+            return each_ms
+    return now_ms
 
-    The present one counts only if it was written in the previous period; else it is a placeholder. Notes also expire.
-    """
-    expired_ms = now_ms - DEDUPE_WINDOW_MS
-    if expired_ms < present_ms < start_ms:
-        return present_ms
-    return following_ms if following_ms > expired_ms else now_ms
+
+def check_in_time(router: Router, deadline: float) -> None:
+    """Raises TimedOut after the deadline. A gateway that was paused must not pass an old attempt off as a new one."""
+    if router.clock.now() >= deadline:
+        raise error_for(Reason.TIMED_OUT, "the deadline passed before the write could be sent; nothing was applied")

@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ...api._internal.backoff import longest_pause_s, transfer_allowance_s
+from ...api._internal.wire.commands import PROVISIONAL_ANCHORS
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..peers.exchange import RequestLost
@@ -187,7 +188,8 @@ class Attempts:
         problem = "this node is cut off from the others" if "cut_off" in error.details else "no outcome in time"
         message = f"{problem}: the mutation may or may not have been applied"
         key = next(iter(changed_keys(command.operations)), b"")
-        return in_doubt(message, command.request_id, command.anchor_ms, key, cause=error)
+        anchor = PROVISIONAL_ANCHORS.start + command.anchor_ms if command.finds_anchor else command.anchor_ms
+        return in_doubt(message, command.request_id, anchor, key, cause=error)
 
 
 def isolated_error(consequence: str) -> Unavailable:

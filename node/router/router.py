@@ -53,6 +53,9 @@ COMMANDS_PER_REQUEST_MAX = 64
 
 Answer = TypeVar("Answer")
 
+RECENT_REPLY_S_MAX = 60.0
+"""An estimate of the log time falls behind by up to a tenth of the time since the leader's last reply."""
+
 
 class LocalAttempt(msgspec.Struct, frozen=True):
     """An attempt on this node: the command is in the log's open entry, and the `CommitTimer` ends the attempt."""
@@ -412,8 +415,8 @@ class Router:
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
-        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
-        if has_gateway_anchor:  # never 0, which would mean that the command has no anchor
+        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms or command.finds_anchor
+        if not command.anchor_ms:  # never 0, which would mean that the command has no anchor
             command.anchor_ms = max(1, self.estimated_log_time_ms(group))
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
@@ -422,6 +425,13 @@ class Router:
         if self.groups.is_supported_leader(group):
             return self.groups.log_time_ms(group)
         return self.leader_cache.get(group).log_time_at(self.clock.now())
+
+    def recent_log_time_ms(self, group: int) -> int:
+        """Like `estimated_log_time_ms`, but 0 unless the estimate is at most a few seconds behind."""
+        if self.groups.is_supported_leader(group):
+            return self.groups.log_time_ms(group)
+        cached, now = self.leader_cache.get(group), self.clock.now()
+        return cached.log_time_at(now) if now - cached.received_at <= RECENT_REPLY_S_MAX else 0
 
     async def _retry(self, proposal: Proposal, failure: Exception) -> Applied:
         """Retry a command whose first attempt had no outcome. Raises the same errors as `propose`."""
@@ -432,7 +442,9 @@ class Router:
                 case AnchorOutOfRange(log_time_ms=log_time_ms):
                     # An outcome is found only under its anchor. With a new one, a command could be applied twice if an
                     # earlier attempt may be in the log, or if the client repeats it with the anchor that it chose.
-                    if attempts.is_outcome_unknown or not proposal.has_gateway_anchor:
+                    # After the deadline, the note that another gateway's attempt has left may have expired.
+                    is_too_late = proposal.command.finds_anchor and self.clock.now() >= proposal.deadline
+                    if attempts.is_outcome_unknown or not proposal.has_gateway_anchor or is_too_late:
                         raise attempts.anchor_error(failure) from failure
                     proposal.command.anchor_ms = log_time_ms
                 case ClaimsNeeded():
@@ -582,5 +594,5 @@ def check_anchor(applied: Applied, command: Command) -> None:
     resolves a request, expiry is a valid outcome.
     """
     in_window = command.anchor_ms >= applied.log_time_ms - DEDUPE_WINDOW_MS
-    if not in_window and not command.is_resolve and applied.outcome[0] == Verdict.EXPIRED:
+    if (command.finds_anchor or not in_window) and not command.is_resolve and applied.outcome[0] == Verdict.EXPIRED:
         raise AnchorOutOfRange(applied.log_time_ms)

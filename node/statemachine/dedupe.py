@@ -21,7 +21,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import Kind, dedupe_key, kind_range, prefix
-from .encoding import Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in, without_rows
+from .encoding import NotApplied, Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in, without_rows
 from .operations import ParsedCommand, is_read_only, keeps_rows, split_owner, with_owner
 from .staged import StagedBatch
 
@@ -110,9 +110,28 @@ class DedupeTable:
         if user and (stored := staged.get(key)) is not None:
             first_user, _ = split_owner(verify_checksum(stored))
             if first_user and first_user != user:
-                minute = PRIVATE_MINUTES + command.anchor_ms // MINUTE_MS
-                return dedupe_key(self._group, minute, with_owner(user, command.request_id))
+                return self._private_key(command.request_id, command.anchor_ms, user)
         return key
+
+    def _private_key(self, request_id: bytes, anchor_ms: int, user: bytes) -> bytes:
+        return dedupe_key(self._group, PRIVATE_MINUTES + anchor_ms // MINUTE_MS, with_owner(user, request_id))
+
+    def find_note(
+        self, name: bytes, anchor_ms: int, user: bytes | None, staged: StagedBatch
+    ) -> tuple[bytes, bytes | None]:
+        """The key under which a user would resolve this id, and the outcome there. Raises NotApplied and Damaged."""
+        key = dedupe_key(self._group, anchor_ms // MINUTE_MS, name)
+        stored = staged.get(key)
+        if stored is None:
+            return key, None
+        first_user, outcome = _split_stored(stored)
+        if not first_user or first_user == user:
+            return key, outcome
+        if not user:
+            raise NotApplied(Verdict.OWNED)  # the request may have another note under a private key
+        key = self._private_key(name, anchor_ms, user)
+        stored = staged.get(key)
+        return key, None if stored is None else _split_stored(stored)[1]
 
     def find_outcome(self, key: bytes, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command that must not be applied, None if it is new. Rejections are not stored."""
@@ -163,8 +182,9 @@ class DedupeTable:
     def evict(self, commands: int, staged: StagedBatch) -> None:
         """Delete some of the records whose whole anchor minute is outside of the window.
 
-        Deletes records faster than `commands` can add them, but a limited number, so that no entry takes long. The scan
-        starts after the records deleted last, because RocksDB is slow on ranges of deleted rows until it compacts them.
+        Deletes more records than `commands` can add, which is an outcome and a note each, but a limited number, so that
+        no entry takes long. The scan starts after the records deleted last, because RocksDB is slow on ranges of
+        deleted rows until it compacts them.
         """
         end_minute = max(0, self._state.log_time_ms - DEDUPE_WINDOW_MS) // MINUTE_MS
         if self._oldest_minute >= end_minute:

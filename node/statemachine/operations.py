@@ -53,8 +53,11 @@ OWNED_RESOLVE = 4
 WRAPPED = 5
 PATCHING = 7
 STEP = 10
+ANCHORING_MUTATE = 11
+ANCHORING_PATCHING = 12
 """The kinds of commands, besides INDEX_COMMAND and BACKUP_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE
-that may have patches, so that no other command is searched for them."""
+that may have patches, so that no other command is searched for them. The two ANCHORING kinds are an OWNED_MUTATE and a
+PATCHING that find the anchor of their request themselves (anchor_notes.py)."""
 
 LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND, BACKUP_COMMAND)
 """The first bytes of the commands that only the leader of their group makes."""
@@ -272,6 +275,9 @@ class Command(msgspec.Struct):
     user whose request it is, empty if there are no users. It is None below feature level 2, and in the commands that
     nodes make for themselves. `has_patches` must be set if an operation is of PATCH_KINDS, and needs an owner.
     `step` makes it a step of a transaction over partitions.
+
+    `finds_anchor`: replicas use the anchor of the request's first attempt (anchor_notes.py), and `anchor_ms` only says
+    when the command was sent. It needs an owner and FINDS_ANCHOR_LEVEL, and is neither a step nor a resolution.
     """
 
     request_id: bytes
@@ -282,10 +288,13 @@ class Command(msgspec.Struct):
     owner: bytes | None = None
     has_patches: bool = False
     step: TransactionStep | None = None
+    finds_anchor: bool = False
 
     def encode(self) -> bytes:
         if self.owner is None:
             kind, owner = RESOLVE if self.is_resolve else MUTATE, b""
+        elif self.finds_anchor:
+            kind, owner = ANCHORING_PATCHING if self.has_patches else ANCHORING_MUTATE, with_owner(self.owner, b"")
         else:
             kind = OWNED_RESOLVE if self.is_resolve else PATCHING if self.has_patches else OWNED_MUTATE
             owner = with_owner(self.owner, b"")
@@ -315,6 +324,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     has_patches: bool = False
     predecessor: "ParsedCommand | None" = None
     has_precise_conflicts: bool = False
+    finds_anchor: bool = False
     backup_command: BackupCommand | None = None
     step: TransactionStep | None = None
     logged: bytes = b""
@@ -347,8 +357,9 @@ def parse_command(encoded: bytes) -> ParsedCommand:
             kind, anchor_ms, size = _COMMAND_HEAD.unpack_from(encoded)
         start = _HEAD_BYTES + size
         request_id, owner = encoded[_HEAD_BYTES:start], None
-        has_patches = kind == PATCHING
-        if kind in (OWNED_MUTATE, OWNED_RESOLVE, PATCHING):
+        has_patches = kind in (PATCHING, ANCHORING_PATCHING)
+        finds_anchor = kind in (ANCHORING_MUTATE, ANCHORING_PATCHING)
+        if kind in (OWNED_MUTATE, OWNED_RESOLVE, PATCHING) or finds_anchor:
             owner, _ = split_owner(encoded[start : start + OWNER_MARK])
             if owner is None:
                 raise UnknownCommand("the command lacks its owner")
@@ -359,7 +370,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
             has_patches = has_patches and any(each[0] in PATCH_KINDS for each in operations)  # all may be refused
     except error as problem:
         raise UnknownCommand(f"{len(encoded)} bytes are not a valid command") from problem
-    if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations):
+    if kind not in (MUTATE, RESOLVE) or (kind == RESOLVE and operations) or (finds_anchor and step is not None):
         raise UnknownCommand("the command has parts that this version does not know")
     fingerprint = xxh3_64_digest(encoded[start:])
     command = ParsedCommand(
@@ -374,6 +385,7 @@ def parse_command(encoded: bytes) -> ParsedCommand:
         has_patches,
         predecessor,
         has_precise_conflicts,
+        finds_anchor,
     )
     return command if step is None else _with_step(command, step, logged)
 

@@ -18,6 +18,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMod
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
+from .anchor_notes import note_keys, record_note, with_first_anchor
 from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
 from .contract import advance, stage_state
 from .cost import SLICE_WORK_MAX, UNCHARGED_BYTES_MAX, cost_to_append
@@ -222,9 +223,19 @@ class RecordStateMachine:
         try:
             self._unique.check_operations(operations, {}, rows)
         except NotApplied as reason:
-            is_new = self.dedupe.find_outcome(self.dedupe.key(command, rows), command, rows) is None
+            key = self.outcome_key(command, rows)
+            is_new = key is not None and self.dedupe.find_outcome(key, command, rows) is None
             return reason.effects if is_new else None
         return None
+
+    def outcome_key(self, command: ParsedCommand, rows: StagedBatch) -> bytes | None:
+        """Where a command would look for its outcome now. None if it would be rejected before. Raises Damaged."""
+        if command.finds_anchor:
+            try:
+                command, _ = with_first_anchor(self.dedupe, command, self.state.log_time_ms, rows)
+            except NotApplied:
+                return None
+        return self.dedupe.key(command, rows)
 
     def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
         parsed = self._parsed.get(index)
@@ -241,6 +252,9 @@ class RecordStateMachine:
         """The keys of deduplication records and rows. See `StateMachine`."""
         commands = self._commands(index, entry)
         keys = [self.dedupe.first_key(command) for command in commands]
+        for command in commands:
+            if command.finds_anchor:
+                keys += note_keys(self.dedupe, command, entry.log_time_ms)
         keys += [self.transactions.tombstone_key(each) for each in commands if each.step_kind == "decide"]
         if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
             return keys
@@ -278,6 +292,8 @@ class RecordStateMachine:
             return self._run_for_backup(command.backup_command, staged)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer
+        if command.finds_anchor:
+            return self._run_at_first_anchor(command, staged)
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):
@@ -293,6 +309,20 @@ class RecordStateMachine:
         if known is None and outcome is not None and command.step_kind != "prepare":
             kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)  # saves a call
             self.dedupe.record(key, kept, command.owner, staged)
+        return outcome
+
+    def _run_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Run a command under the anchor of its request's first attempt, which may be this one. None after a pause."""
+        state = self.state
+        try:
+            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
+        except NotApplied as reason:
+            return encode_outcome(reason.verdict, state.log_time_ms)
+        records_before = state.dedupe_records
+        outcome = self._run(anchored, staged)
+        has_stored_outcome = state.dedupe_records > records_before
+        if note_key is not None and has_stored_outcome:
+            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
         return outcome
 
     def _run_new(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 
 from ...api.errors import InDoubt, RingholdError, in_doubt
 from ..replication.pending import Applied
+from ..router.anchors import first_attempts_ms
 from ..router.router import ClaimsNeeded, FailedAttempt, Router
 from ..statemachine.operations import Command
 from .coordinator import Coordinator
@@ -36,7 +37,11 @@ class Submitter:
         outcomes: dict[int, Applied | RingholdError] = {}
         if failed:
             # These verdicts are of first attempts, so no earlier one is in doubt.
-            needed = {at: each.failure for at, each in failed.items() if isinstance(each.failure, ClaimsNeeded)}
+            needed = {
+                at: each.failure
+                for at, each in failed.items()
+                if isinstance(each.failure, ClaimsNeeded) and not each.proposal.command.finds_anchor
+            }
             others = {at: each for at, each in failed.items() if at not in needed}
             claimed, retried = await asyncio.gather(
                 self._coordinator.run_many_with_claims([*needed.values()], deadline),
@@ -55,7 +60,13 @@ class Submitter:
             return error
 
     async def _run_with_claims(self, needed: ClaimsNeeded) -> Applied:
+        proposal, command = needed.proposal, needed.proposal.command
         try:
+            if command.finds_anchor:  # the steps of a transaction need the real anchor
+                (command.anchor_ms,) = await first_attempts_ms(
+                    self.router, proposal.group, [command.request_id], command.owner, proposal.deadline
+                )
+                command.finds_anchor = False
             return await self._coordinator.run_with_claims(needed)
         except InDoubt:
             raise

@@ -5,10 +5,13 @@ from random import Random
 
 import pytest
 from simulation.checkers.invariants import checking_invariants
+from simulation.test_index_builds import soon
+from simulation.test_unique_builds import built
 from simulation.world.fault_free import run_without_faults
 from simulation.world.loop import simulate
 from simulation.world.simulator import Simulator
-from support.virtual_time import pass_time
+from support.simulated_cluster import cluster
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Get, Increment, InvalidRequest, RingholdError, Set
 from ringhold.api.errors import TRANSIENT_ERRORS, InDoubt
@@ -130,3 +133,24 @@ def test_a_batch_with_ids_keeps_its_order_and_its_errors():
             assert results[3:] == list(range(1, 102))
 
     run_without_faults(scenario)
+
+
+@pytest.mark.parametrize("in_batch", [False, True])
+@virtual_time
+async def test_a_write_that_claims_a_unique_value_counts_once(in_batch):
+    """It begins as one command that finds its anchor, and goes on as a transaction."""
+
+    async def write(node, value, request_id):
+        request = kv_pb2.SetRequest(key=b"k", value=b'{"a": "%b"}' % value, request_id=request_id)
+        if not in_batch:
+            return (await node.gateway.mutate(request, soon(node))).version
+        batch = kv_pb2.BatchRequest(operations=[{"set": request}])
+        return (await node.gateway.batch(batch, soon(node))).results[0].set.version
+
+    async with cluster() as running:
+        nodes = [running.node(number) for number in range(3)]
+        await built(nodes[0])
+        (version,) = set(await asyncio.gather(*(write(node, b"x", b"first") for node in nodes)))
+        assert await write(nodes[0], b"y", b"second") > version > 0
+        assert [await write(node, b"x", b"first") for node in nodes] == [version] * 3
+        assert await nodes[0].gateway.get_value(b"k", soon(nodes[0])) == b'{"a": "y"}'

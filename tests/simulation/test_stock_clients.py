@@ -8,6 +8,7 @@ from simulation.world.healing_cluster import HealingCluster, run
 from simulation.world.machines import Machine
 from support.virtual_time import pass_time
 
+from ringhold.api._internal.wire.status import as_repeatable
 from ringhold.api.errors import Code, InDoubt, Reason, RingholdError, code_of
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 
@@ -23,7 +24,7 @@ STEP_S = 0.004
 
 
 class StockClient:
-    """Behaves like a gRPC channel with round_robin, health checking and a retry policy."""
+    """Behaves like a gRPC channel with round_robin, health checking and a retry policy, whose writes have IDs."""
 
     def __init__(self, cluster: HealingCluster) -> None:
         self._cluster = cluster
@@ -42,7 +43,7 @@ class StockClient:
                 self.errors.append(error)
                 # gRPC itself reports these two as UNAVAILABLE.
                 is_broken = error.reason in (Reason.CONNECTION_LOST, Reason.NO_ENDPOINT)
-                if attempt == ATTEMPTS_MAX or not (is_broken or code_of(error) is Code.UNAVAILABLE):
+                if attempt == ATTEMPTS_MAX or not (is_broken or code_of(as_repeatable(error)) is Code.UNAVAILABLE):
                     raise
             else:
                 self.slowest_s = max(self.slowest_s, now() - began_at)
@@ -58,8 +59,8 @@ def requests_for(name: bytes) -> list[object]:
     jobs = {"prefix": b"job/%b/" % name, "filter": "{}", "allow_scan": True}
     return [
         kv_pb2.GetRequest(key=KEY),
-        kv_pb2.SetRequest(key=keys[0]),
-        kv_pb2.DeleteRequest(key=keys[1]),
+        kv_pb2.SetRequest(key=keys[0], request_id=keys[0]),
+        kv_pb2.DeleteRequest(key=keys[1], request_id=keys[1]),
         kv_pb2.IncrementRequest(key=keys[2], delta=1, request_id=keys[2]),
         kv_pb2.TransactRequest(then=[{"increment": {"key": key, "delta": 1}} for key in keys[3:6]], request_id=keys[3]),
         kv_pb2.GetByIndexRequest(index="i", equals=b"v"),

@@ -22,6 +22,11 @@ DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 ANCHOR_WANTED = 2**62
 """A special anchor that asks for the anchor of the request id's first attempt. No leader would apply it."""
 
+PROVISIONAL_ANCHORS = range(2**52, 2**53)
+"""The anchors that a gateway reports with an unknown outcome if it has not learned the real one. Each is the start of
+this range plus the log time of the attempt. It stands for the anchor of the request id's first attempt, in a retry and
+in Resolve, and expires after at most five minutes. A double represents it exactly."""
+
 
 MUTATIONS_PER_COMMAND_MAX = 96
 """A command is applied without a pause, so its size bounds the time for which it blocks the event loop."""

@@ -7,7 +7,8 @@ from ringhold.api.proto.api import distributed_storage_engine_pb2 as ringhold_do
 
 class DistributedStorageEngineStub(object):
     """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
-    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
+    entry. Retry a write only if it has the header `ringhold-request-id`. For versions, TTLs and pages, use
+    ringhold.v1.KV.
     """
 
     def __init__(self, channel):
@@ -40,7 +41,8 @@ class DistributedStorageEngineStub(object):
 
 class DistributedStorageEngineServicer(object):
     """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
-    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
+    entry. Retry a write only if it has the header `ringhold-request-id`. For versions, TTLs and pages, use
+    ringhold.v1.KV.
     """
 
     def Get(self, request, context):
@@ -105,7 +107,8 @@ def add_DistributedStorageEngineServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class DistributedStorageEngine(object):
     """DistributedStorageEngine is the simple interface: it reads and writes values by key, and finds keys by one index
-    entry. For versions, TTLs, safe retries and pages, use ringhold.v1.KV.
+    entry. Retry a write only if it has the header `ringhold-request-id`. For versions, TTLs and pages, use
+    ringhold.v1.KV.
     """
 
     @staticmethod

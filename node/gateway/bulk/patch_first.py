@@ -19,7 +19,6 @@ from xxhash import xxh3_128_digest
 
 from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ....api._internal.wire.commands import ANCHOR_WANTED
 from ....api._internal.wire.hash_tags import home_key_of
 from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
 from ....api.limits import KIB, MIB, Limits
@@ -30,7 +29,7 @@ from ....ring.hashing import partition_of
 from ....ring.topology import Topology
 from ...query.planning.criteria_planning import check_criteria
 from ...query.planning.request_filters import filter_in_time
-from ...router.anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ...router.anchors import first_anchor_ms, lacks_anchor
 from ...router.outcomes import applied_outcome
 from ...router.records import fill_record, header_of, unreadable
 from ...statemachine.encoding import decode_row
@@ -273,12 +272,10 @@ class FirstPatches:
     async def _identity(self, call: FirstCall) -> Command:
         """The request id, the anchor and the owner, which are chosen as for any mutation."""
         request_id, anchor_ms = call.request.request_id, call.request.anchor
-        if anchor_ms in NO_ANCHORS and request_id:
+        if lacks_anchor(anchor_ms) and request_id:
             home = group_of_key(call.home_key, call.topology.partitions)
-            (anchor_ms,) = await first_attempts_ms(self._router, home, [request_id], call.owner, call.deadline)
-            if call.request.anchor == ANCHOR_WANTED:
-                raise wanted_anchor(anchor_ms)
-        elif anchor_ms in NO_ANCHORS:
+            anchor_ms = await first_anchor_ms(self._router, home, request_id, anchor_ms, call.owner, call.deadline)
+        elif lacks_anchor(anchor_ms):
             ((anchor_ms, _),) = await self._pages.anchored([call.home_key], call.topology, call.deadline)
         return Command(request_id or self._pages.new_request_id(), anchor_ms, owner=call.owner)
 

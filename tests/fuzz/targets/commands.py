@@ -77,7 +77,8 @@ def command(choices: Choices) -> bytes:
     operations = b"".join(operation(choices) for _ in range(choices.byte() % 4))
     request_id, anchor_ms, kind = choices.octets(), choices.number(64), choices.byte()
     owner = OWNERS[kind // 8 % len(OWNERS)]
-    encoded = Command(request_id, anchor_ms, operations, is_resolve=kind % 8 == 7, owner=owner).encode()
+    is_resolve, finds_anchor = kind % 8 == 7, kind % 8 == 6
+    encoded = Command(request_id, anchor_ms, operations, 0, is_resolve, owner, finds_anchor=finds_anchor).encode()
     if choices.byte() % 4 != 3:
         return encoded
     at = choices.number(16) % (len(encoded) + 1)

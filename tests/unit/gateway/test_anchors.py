@@ -1,14 +1,19 @@
 """A request with an id, but without an anchor, takes effect once within five minutes, at any gateway (P3)."""
 
 import asyncio
+import json
+from dataclasses import replace
 
 import pytest
-from support.small_cluster import small_cluster
+from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults, small_cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.wire.commands import PROVISIONAL_ANCHORS
+from ringhold.api.errors import InDoubt, InvalidRequest, Reason, TimedOut
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.states import LogClock
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
 
 
 async def single(gateway, increment, _other, deadline):
@@ -33,6 +38,22 @@ async def transaction(gateway, increment, other, deadline):
     return (await gateway.transact(request, deadline)).results[0].increment.number
 
 
+async def transaction_in_one_partition(gateway, increment, _other, deadline):
+    request = kv_pb2.TransactRequest(then=[{"increment": increment}], request_id=b"id")
+    return (await gateway.transact(request, deadline)).results[0].increment.number
+
+
+async def patch(gateway, increment, _other, deadline):
+    request = kv_pb2.PatchRequest(key=increment["key"], add={"n": "1"}, upsert=True, request_id=b"id")
+    await gateway.mutate(request, deadline)
+    return json.loads(await gateway.get_value(increment["key"], deadline))["n"]
+
+
+def lag_behind(cluster, node_id):
+    """Let a gateway believe that replicas cannot find anchors yet."""
+    cluster.nodes[node_id].gateway._topology = lambda: replace(cluster.topology, feature_level=FINDS_ANCHOR_LEVEL - 1)
+
+
 @pytest.fixture
 def skipped_ms(monkeypatch):
     """What is appended to it advances the log time, without the heartbeats of so many minutes."""
@@ -42,12 +63,16 @@ def skipped_ms(monkeypatch):
     return skipped
 
 
-@pytest.mark.parametrize("send", [single, batch_with_id, batch_with_own_ids, transaction])
-@pytest.mark.parametrize("first_ms", [0, 280_000])
+@pytest.mark.parametrize(
+    "send", [single, patch, batch_with_id, batch_with_own_ids, transaction, transaction_in_one_partition]
+)
+@pytest.mark.parametrize(("first_ms", "lagging"), [(0, "a"), (280_000, "b"), (280_000, "")])
 @virtual_time
-async def test_repetitions_have_the_first_outcome(skipped_ms, send, first_ms):
-    """Minutes and periods turn between them. Long after the window, the id is free again."""
+async def test_repetitions_have_the_first_outcome(skipped_ms, send, first_ms, lagging):
+    """Minutes and periods turn between them, and gateways know different levels. Much later, the id is free again."""
     async with small_cluster(violates="was applied .* and again") as cluster:
+        for node_id in lagging:
+            lag_behind(cluster, node_id)
         increment = {"key": cluster.key_at("b"), "delta": 1}
         gateways = [cluster.nodes[name].gateway for name in "ab"]
         numbers = []
@@ -67,6 +92,7 @@ async def test_a_period_ends_during_the_first_attempt(skipped_ms, monkeypatch):
         increment = {"key": cluster.key_at("b"), "delta": 1}
         gateway = cluster.nodes["a"].gateway
         read = gateway.router.read
+        lag_behind(cluster, "a")
 
         async def slow_read(*arguments):
             answer = await read(*arguments)
@@ -76,3 +102,75 @@ async def test_a_period_ends_during_the_first_attempt(skipped_ms, monkeypatch):
         skipped_ms.append(280_000)
         monkeypatch.setattr(gateway.router, "read", slow_read)
         assert [await single(gateway, increment, b"", cluster.deadline) for _ in range(3)] == [1, 1, 1]
+
+
+@pytest.mark.parametrize("send", [single, batch_with_id, transaction_in_one_partition])
+@virtual_time
+async def test_a_write_takes_one_request_to_its_leader(send):
+    """Only a gateway that has not heard from the leader for a minute reads the log time first."""
+    async with small_cluster() as cluster:
+        increment, gateway = {"key": cluster.key_at("b"), "delta": 1}, cluster.nodes["a"].gateway
+        for _ in range(2):
+            await send(gateway, increment, b"", cluster.deadline)
+        await cluster.skip_time(70)
+        await send(gateway, increment, b"", cluster.deadline)
+        kinds = [request.WhichOneof("body") for _, _, request in cluster.requests]
+        assert kinds == ["read", "propose", "propose", "read", "propose"]
+
+
+@virtual_time
+async def test_a_gateway_sends_nothing_after_the_deadline():
+    """It may have been paused for longer than the note of another attempt lasts."""
+    async with small_cluster() as cluster:
+        increment, gateway = {"key": cluster.key_at("a"), "delta": 1}, cluster.nodes["a"].gateway
+        with pytest.raises(TimedOut):
+            await single(gateway, increment, b"", cluster.clock.now())
+
+
+async def lose_attempt(cluster, fault):
+    """The request with the anchor that its error reports."""
+    gateway, request = cluster.nodes["a"].gateway, kv_pb2.IncrementRequest(key=cluster.key_at("b"), delta=1)
+    await gateway.mutate(request, cluster.deadline)
+    request.request_id = b"id"
+    cluster.request_faults = lambda *_: fault
+    with pytest.raises(InDoubt) as raised:
+        await gateway.mutate(request, cluster.clock.now() + 1)
+    cluster.request_faults = no_faults
+    assert raised.value.anchor in PROVISIONAL_ANCHORS
+    request.anchor = raised.value.anchor
+    return request
+
+
+@pytest.mark.parametrize(
+    ("fault", "pause_ms", "outcome"),
+    [
+        (REPLY_LOST, 290_000, kv_pb2.REQUEST_OUTCOME_APPLIED),
+        (REQUEST_LOST, 200_000, kv_pb2.REQUEST_OUTCOME_ABORTED),
+        (REPLY_LOST, 370_000, kv_pb2.REQUEST_OUTCOME_UNKNOWN),
+    ],
+)
+@virtual_time
+async def test_the_anchor_of_an_unknown_outcome_resolves_the_request(skipped_ms, fault, pause_ms, outcome):
+    async with small_cluster() as cluster:
+        request = await lose_attempt(cluster, fault)
+        skipped_ms.append(pause_ms)
+        question = kv_pb2.ResolveRequest(key=request.key, request_id=b"id", anchor=request.anchor)
+        for node in cluster.nodes.values():
+            assert (await node.gateway.resolve(question, cluster.deadline)).outcome == outcome
+
+
+@pytest.mark.parametrize("fault", [REPLY_LOST, REQUEST_LOST])
+@virtual_time
+async def test_the_anchor_of_an_unknown_outcome_repeats_the_request_until_it_expires(skipped_ms, fault):
+    async with small_cluster() as cluster:
+        request, gateway = await lose_attempt(cluster, fault), cluster.nodes["c"].gateway
+        skipped_ms.append(100_000)
+        assert (await gateway.mutate(request, cluster.deadline)).number == 2
+        batch = kv_pb2.BatchRequest(operations=[{"increment": request}])
+        assert (await gateway.batch(batch, cluster.deadline)).results[0].increment.number == 2
+
+        skipped_ms.append(2 * DEDUPE_WINDOW_MS)
+        with pytest.raises(InvalidRequest) as raised:
+            await gateway.mutate(request, cluster.deadline)
+        assert raised.value.reason == Reason.REQUEST_EXPIRED
+        assert (await gateway.batch(batch, cluster.deadline)).results[0].error.reason == Reason.REQUEST_EXPIRED

@@ -10,7 +10,7 @@ import pytest
 from support.call_server import dispatcher_of, plain_caller, serving
 from support.polling import poll_until
 from support.small_cluster import REPLY_LOST, small_cluster
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import Code, InDoubt, InvalidRequest, Overloaded, Reason, code_of, error_for, in_doubt
@@ -95,7 +95,7 @@ async def test_a_repeated_write_does_not_undo_a_later_one(method, request_):
         await node.call(f"{KV}/Set", kv_pb2.SetRequest(key=b"k", value=b'{"n":3}'))
         await node.call(f"{KV}/Set", kv_pb2.SetRequest(key=b"n", value=b"7"))
         await node.call(method, request_, header, REPEATED)
-        await asyncio.sleep(2)
+        await pass_time(2)
         assert [await node.value_of(key) for key in (b"k", b"n")] == [b'{"n":3}', b"7"]
         assert not node.warnings
 
@@ -157,7 +157,7 @@ async def test_a_write_that_may_follow_a_refusal_is_not_logged():
         node.dispatcher.count_error(METHODS[f"{KV}/Set"], Overloaded(Reason.OVERLOADED, "busy"))
         await node.call(f"{SIMPLE}/Set", simple.SetRequest(**SET), REPEATED)
         assert not node.warnings
-        await asyncio.sleep(OVERLOAD_LASTS_S)
+        await pass_time(OVERLOAD_LASTS_S)
         await node.call(f"{SIMPLE}/Set", simple.SetRequest(**SET), REPEATED)
         assert node.warnings
 

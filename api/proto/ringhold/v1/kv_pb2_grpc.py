@@ -6,8 +6,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2 as ringhold_dot_api_dot_proto_
 
 
 class KVStub(object):
-    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
-    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write that is retried with its request ID takes effect at most once. Scan, GetByIndex and ListIndexes return complete
     results, but not a snapshot.
     """
 
@@ -95,8 +95,8 @@ class KVStub(object):
 
 
 class KVServicer(object):
-    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
-    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write that is retried with its request ID takes effect at most once. Scan, GetByIndex and ListIndexes return complete
     results, but not a snapshot.
     """
 
@@ -302,8 +302,8 @@ def add_KVServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class KV(object):
-    """KV is the complete interface: it reads and writes records, and queries them by secondary index. Operations on one
-    record are linearizable, and a write takes effect at most once. Scan, GetByIndex and ListIndexes return complete
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write that is retried with its request ID takes effect at most once. Scan, GetByIndex and ListIndexes return complete
     results, but not a snapshot.
     """
 
