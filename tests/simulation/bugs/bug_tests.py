@@ -53,6 +53,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
         "sync_skipped",
         "touch_not_journaled",
         "voter_added_without_learner_phase",
+        "write_retried_without_id",
     ]
 )
 """Bugs that one of the first seeds detects."""

@@ -29,6 +29,7 @@ from .queue_bugs import QUEUE_BUGS
 from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
 from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
 from .resolve_bugs import RESOLVE_BUGS
+from .retry_bugs import RETRY_BUGS
 from .storage_bugs import RARE_STORAGE_BUGS, STORAGE_BUGS
 from .transaction_bugs import TRANSACTION_BUGS
 from .validation_bugs import VALIDATION_BUGS
@@ -237,6 +238,7 @@ BUGS: dict[str, PlantedBug] = {
         *JOURNAL_BUGS,
         *STANDBY_BUGS,
         *QUEUE_BUGS,
+        *RETRY_BUGS,
     )
 }
 

@@ -13,6 +13,7 @@ from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .planted_bugs import PlantedBug
 from .queue_bugs import QUEUE_BUGS
+from .retry_bugs import RETRY_BUGS
 from .transaction_bugs import TRANSACTION_BUGS
 
 
@@ -38,7 +39,13 @@ def draw_for_queue(seed: int) -> Draw:
     return Draw.only(seed, "queue", "impatient_callers", faults_s=0)
 
 
+def draw_for_retries(seed: int) -> Draw:
+    return Draw.only(seed, "plain_service", "retry_policy", faults_s=15)
+
+
 def search_for(bug: PlantedBug) -> Search:
+    if bug in RETRY_BUGS:
+        return Search(draw_for_retries)
     if bug in QUEUE_BUGS:
         return Search(draw_for_queue)
     if bug in COPY_BUGS:

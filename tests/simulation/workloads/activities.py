@@ -68,7 +68,7 @@ from .document_workload import (
 from .impatience import AttemptsAtWork, ImpatientNetwork
 from .journal_workload import Follower, Freezer
 from .model_client import ModelClient
-from .plain_workload import PlainClient
+from .plain_workload import PlainClient, RetryingClient
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .squad_workload import Clubs, Coach, Secretary
@@ -341,7 +341,11 @@ class PlainService(Activity):
 
     def __init__(self, cluster: MixedCluster) -> None:
         super().__init__(cluster)
-        self._client = PlainClient(cluster.simulator, cluster.ledgers.documents)
+        simulator, ledger = cluster.simulator, cluster.ledgers.documents
+        if cluster.draw.has("retry_policy"):
+            self._client = RetryingClient(simulator, ledger, adds_ids=cluster.draw.has("request_ids"))
+        else:
+            self._client = PlainClient(simulator, ledger)
         self.clients = [self._client]
 
     async def settle(self) -> None:

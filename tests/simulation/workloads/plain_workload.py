@@ -14,8 +14,10 @@ from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ..checkers.checker import RunChecker
 from ..checkers.history import History, Mutation, Page, PageMatch, Query, Read
 from ..checkers.index_ledger import Ledger
+from ..world.machines import Machine
 from ..world.rpc import ClientNetwork
 from ..world.simulator import Simulator
+from ..world.stock_channel import StockChannel
 from .workload import WorkloadClient
 
 KEYS = tuple(b"plain/%d" % number for number in range(8))
@@ -132,6 +134,25 @@ class PlainClient(WorkloadClient):
         self._simulator.history.operation_count += 1
         self._trace.record(self.name, f"{type(request).__name__} {request.SerializeToString()!r}")
         try:
-            return await self._network.call_plain(gateway, request, self._settings.timeout_s, delay_s)
+            return await self._send_plain(gateway, delay_s, request)
         except RingholdError as error:
             return error
+
+    async def _send_plain(self, gateway: str, delay_s: float, request: Any) -> Any:
+        return await self._network.call_plain(gateway, request, self._settings.timeout_s, delay_s)
+
+
+class RetryingClient(PlainClient):
+    """Makes the same calls through a channel that is set up as the guide says."""
+
+    def __init__(self, simulator: Simulator, ledger: Ledger, *, adds_ids: bool) -> None:
+        super().__init__(simulator, ledger)
+        self._channel = StockChannel(simulator._client_network, self._gateways, self._rng, adds_ids=adds_ids)
+
+    def _gateways(self) -> list[Machine]:
+        """The machines that a lookup of the cluster's name would list."""
+        listed = [each for each in self._simulator.machines if each.grpc_address in self.endpoints]
+        return listed or self._simulator.machines
+
+    async def _send_plain(self, gateway: str, delay_s: float, request: Any) -> Any:
+        return await self._channel.call(request, self._settings.timeout_s, first=gateway)

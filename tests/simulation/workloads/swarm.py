@@ -99,6 +99,8 @@ FEATURES: Mapping[str, Feature] = {
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
     "slow_nodes": Feature(0.3),
     "plain_service": Feature(0.3),
+    "retry_policy": Feature(0.7, needs=("plain_service",)),
+    "request_ids": Feature(0.7, needs=("retry_policy",)),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -119,6 +121,7 @@ Other clients have their own keys, but share the partitions, backups, watches an
 
 * `registers`: write, read and query records with explicit index entries, also without retries, and resolve requests.
 * `plain_service`: send concurrent calls of the original service to one gateway, without retries.
+* `retry_policy`, `request_ids`: retry these calls by the guide's service config, and give them request IDs.
 * `record_model`: check conditions, increments, TTLs, transactions and range deletes against a model of one record.
 * `applications`: run a single-partition bank, a counter, locks, ranges and watchers.
 * `lists`, `bank`: append to lists, transfer money and use leases in cross-partition transactions.

@@ -7,8 +7,10 @@ real transports would report: a refused connection, a lost connection, or no res
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import count
 from math import inf
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -40,8 +42,13 @@ from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
 from ringhold.node.node import RunningNode
 from ringhold.node.server import methods
+from ringhold.node.server.access.access_control import AccessControl
+from ringhold.node.server.access.authentication import Authentication
+from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.node.watch.streams import WatchStream
+from ringhold.ring.topology import NO_ACCESS_RULES
 
 from .loop import Process
 from .network import Channel, Network
@@ -277,6 +284,8 @@ class ClientService:
         method, _, timeout = route.partition(" ")
         if method == "Check":
             return b"\x00"
+        if method.startswith("Stock"):
+            return await self._dispatch(method.removeprefix("Stock"), float(timeout), *msgspec.msgpack.decode(body))
         allowed_s = float(timeout) - min(ANSWER_MARGIN_S, ANSWER_MARGIN_SHARE * float(timeout))
         try:
             # GeneratorExit closes the handlers of a process that has exited.
@@ -292,6 +301,41 @@ class ClientService:
         except RingholdError as error:
             return b"".join((b"\x01", to_status(error).SerializeToString()))
         return b"".join((b"\x00", response.SerializeToString()))
+
+    async def _dispatch(self, name: str, timeout_s: float, headers: list[tuple[str, str]], request: bytes) -> bytes:
+        """Serve a call of a `StockChannel`, whose headers only the real dispatcher reads."""
+        method = methods.METHODS[f"{methods.SIMPLE}/{name}"]
+        caller = Caller(headers, lambda: "ipv4:127.0.0.1:1", lambda: None, lambda: False, is_grpc=True)
+        try:
+            return b"\x00" + await self._dispatcher.call(method, request, caller, timeout_s)
+        except RingholdError as error:
+            return b"\x01" + to_status(error).SerializeToString()
+
+    @cached_property
+    def _dispatcher(self) -> Dispatcher:
+        def ignore(*_: object, **__: object) -> None:
+            pass
+
+        node, clock = self._node, self._node.gateway.router.clock
+        backends: Any = SimpleNamespace(gateway=node.gateway)
+        simple = [each for name, each in methods.METHODS.items() if name.startswith(methods.SIMPLE)]
+        access = AccessControl(
+            rules=lambda: NO_ACCESS_RULES,
+            are_rules_current=lambda: True,
+            authentication=Authentication(cluster="c"),
+            audit=ignore,
+            clock=clock,
+        )
+        return Dispatcher(
+            handlers={each: each.handler(backends) for each in simple},
+            access=access,
+            check_ready=node.check_ready,
+            cluster_id=lambda: node.topology_store.cluster_id,
+            limits=node.settings.limits,
+            clock=clock,
+            supervisor=node.supervisor,
+            warn=ignore,
+        )
 
     async def _next_watch_response(self, stream_id: int, is_new: bool, requests: list[bytes]) -> kv_pb2.WatchResponse:
         """See `ClientNetwork.stream`. A stream is closed if its next call does not arrive."""
