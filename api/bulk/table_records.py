@@ -14,6 +14,7 @@ from .._internal.documents.json_forms import TypeName, parse_index_value
 from .._internal.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
 from .cell_types import GROUPED_NUMBER, MISREAD_AS_ISO, UnfitCell, without_separators
+from .field_spellings import ROWS_EXAMINED_MAX, FieldSpellings
 from .formats import Format
 from .layout import FileLayout, IndexedField
 from .row_numbers import numbered_key
@@ -73,10 +74,13 @@ class TableRecords:
         self._last_row: Row | None = None
         self._last_key = b""
         self._lacks_keys = False
+        self._spellings = FieldSpellings()
 
     def record_of(self, row: Row, number: int = 0) -> NewRecord | BadRow:
         """The record for a row. Clean ASCII fields are handled inline, because each further call slows an import."""
         keys, fields = self._layout.keys, row.fields
+        if number <= ROWS_EXAMINED_MAX:
+            self._spellings.examine(fields)
         try:
             if len(keys) != 1:
                 key = self._joined_key(row) if keys else numbered_key(number)
@@ -119,6 +123,7 @@ class TableRecords:
         if self._is_sheet and label.lower().strip(b": ") in TOTALS:
             self._warnings.add("total", f"line {row.line} looks like a row of totals, and is imported like the others")
         self.columns.warn_of_points()
+        self._spellings.report(self._warnings)
         for index in self._indexes:
             argument, path, _ = index.field
             if not index.has_values:

@@ -13,7 +13,7 @@ from ..._internal.arguments import Duration, Text, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
 from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
 from ..._internal.values.paths import Path, names_of, path_text
-from ...errors import RingholdWarning
+from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
 from .._core.declared_indexes import DeclaredIndex, definition_of, empty_build_text, is_understood
 from .._core.wire import CheckedFilter, CheckedTuple
@@ -184,6 +184,14 @@ class AsyncDiagnostics:
             call_rules.check_prefix(self.scope.prefix)
         if self.is_enabled:
             await self._check_fields(each for each in self._filter_fields().values() if each.is_negated or not result)
+
+    async def corrected(self, error: InvalidRequest) -> InvalidRequest:
+        """Returns the error of a query. If it suggests an index on a dotted path, a sample may correct that path."""
+        if error.reason != Reason.INDEX_NEEDED or "." not in error.details.get("fields", ""):
+            return error
+        if self.has_model or not self.may_sample:
+            return error
+        return (await self._sampler.records(self.scope)).corrected_advice(error)
 
     async def after_page(self, request: "QueryRequest", matches: Sequence[Any]) -> None:
         """Checks the filter, the projection and the order of a query that has results."""

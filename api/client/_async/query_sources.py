@@ -84,7 +84,11 @@ class AsyncQuerySource(ABC):
         async def fetch() -> list[Any] | None:
             return None if pages.next_request() is None else await self.send(pages.request, pages.accept)
 
-        if (matches := await fetch_and_resize(pages, fetch)) is None:
+        try:
+            matches = await fetch_and_resize(pages, fetch)
+        except InvalidRequest as error:
+            raise await self.diagnostics.corrected(error) from error.__cause__
+        if matches is None:
             return None
         if warnings := pages.new_warnings():
             await self.diagnostics.relay(warnings, pages.request.order_by)
@@ -108,7 +112,7 @@ class AsyncQuerySource(ABC):
             return await self._count()
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not await self._can_be_read():
-                raise
+                raise await self.diagnostics.corrected(error) from error.__cause__
         warn_application(COUNT_SCANS)
         return await self._count_by_scan()
 

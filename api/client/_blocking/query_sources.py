@@ -85,7 +85,11 @@ class QuerySource(ABC):
         def fetch() -> list[Any] | None:
             return None if pages.next_request() is None else self.send(pages.request, pages.accept)
 
-        if (matches := fetch_and_resize(pages, fetch)) is None:
+        try:
+            matches = fetch_and_resize(pages, fetch)
+        except InvalidRequest as error:
+            raise self.diagnostics.corrected(error) from error.__cause__
+        if matches is None:
             return None
         if warnings := pages.new_warnings():
             self.diagnostics.relay(warnings, pages.request.order_by)
@@ -109,7 +113,7 @@ class QuerySource(ABC):
             return self._count()
         except InvalidRequest as error:
             if error.reason != Reason.INDEX_NEEDED or not self._can_be_read():
-                raise
+                raise self.diagnostics.corrected(error) from error.__cause__
         warn_application(COUNT_SCANS)
         return self._count_by_scan()
 

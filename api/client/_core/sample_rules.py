@@ -5,10 +5,12 @@ A field may simply be rare, so its absence is never enough: the sample must also
 
 import json
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import combinations
 from os.path import commonprefix
 from typing import TYPE_CHECKING, Any
 
@@ -17,9 +19,10 @@ from ..._internal.filters.conditions import And, Compare, Condition, Exists, Not
 from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.values.comparisons import Operand
 from ..._internal.values.paths import NoValue, Path, names_of, path_text, values_at
+from ...errors import InvalidRequest
 from ..operations import Filter
 from ..results import Match
-from .call_rules import is_number, values_in
+from .call_rules import is_number, sort_field, values_in
 from .declared_indexes import DeclaredIndex
 
 if TYPE_CHECKING:
@@ -116,8 +119,32 @@ class RecordSample:
             depth = self._missing_depth(use.path)
             if depth is None:
                 yield from self._type_mistakes(use)
+            elif not use.is_optional and (meant := self.literal_spelling(use.path)):
+                yield dots_mistake(path_text(use.path), meant)
             elif not use.is_optional and (advice := self._advice(use.path[:depth], use.path[depth], named)):
                 yield f"no sampled record has the field {path_text(use.path)!r}: {advice}"
+
+    def literal_spelling(self, path: Path) -> str | None:
+        """The path that the records have in place of this one, if one of its names contains the dots."""
+        if not self.has(path):
+            for start, end in combinations(range(len(path)), 2):
+                if self.has(meant := (*path[:start], ".".join(path[start : end + 1]), *path[end + 1 :])):
+                    return path_text(meant)
+        return None
+
+    def corrected_advice(self, error: InvalidRequest) -> InvalidRequest:
+        """Corrects the index that INDEX_NEEDED suggests. The planner knows the query, but not the records."""
+        fields = suggested_fields(error)
+        spellings = {text: (path, self.literal_spelling(names_of(path))) for text, path in fields.items()}
+        corrected = {text: text.replace(path, meant, 1) for text, (path, meant) in spellings.items() if meant}
+        if not corrected:
+            return error
+        message = f"{error.message} "
+        for text, right in corrected.items():
+            message = message.replace(f"--field {shlex.quote(text)} ", f"--field {shlex.quote(right)} ")
+        problems = "; ".join(dots_mistake(path, meant) for path, meant in spellings.values() if meant)
+        details = error.details | {"fields": json.dumps([corrected.get(it, it) for it in fields], ensure_ascii=False)}
+        return InvalidRequest(error.reason, f"{problems}. Also, {message.rstrip()}", details)
 
     def _type_mistakes(self, use: FieldUse) -> Iterator[str]:
         if not use.operands:
@@ -183,6 +210,19 @@ class RecordSample:
         spelled = {each for path in named for each in path}
         meant = sorted(each for each in known - spelled if is_misspelling(name, each))
         return f"did you mean {path_text((*parent, meant[0]))!r}?" if meant else None
+
+
+def dots_mistake(path: str, meant: str) -> str:
+    advice = f"write {meant}, or {json.dumps(meant, ensure_ascii=False)} in JSON"
+    return f"no sampled record has the field {path!r}: a dot within a name needs a backslash, so {advice}"
+
+
+def suggested_fields(error: InvalidRequest) -> dict[str, str]:
+    """The fields of the index that an error suggests, as they are written in an index, each with its path."""
+    try:
+        return {each: sort_field(each).path for each in json.loads(error.details.get("fields", "[]"))}
+    except (ValueError, InvalidRequest):  # a long list is abbreviated
+        return {}
 
 
 def is_numeric_text(value: object) -> bool:
