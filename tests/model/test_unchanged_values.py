@@ -147,7 +147,10 @@ def edit(data, shape, stored, value, path=()):
 
 def edit_list(data, element, stored, value, path):
     places = [place for place, each in enumerate(stored) if element.loads(each)]
-    action = data.draw(st.sampled_from(["remove", "change", "append", "insert"] if value else ["append"]))
+    actions = ["remove", "change", "append", "insert"] if value else ["append"]
+    if len(value) == 1 < len(stored):  # a list that loses its last element also loses the skipped ones
+        actions = actions[1 if element.fields or element.element else 2 :]
+    action = data.draw(st.sampled_from(actions))
     event(f"{action} in a list {'with' if len(places) < len(stored) else 'without'} skipped elements")
     if action == "append":
         stored.append(written(element.fresh))
@@ -181,21 +184,37 @@ async def check(client, stored, rewrite, expected):
     assert msgspec.json.encode(found, order="sorted") == msgspec.json.encode(expected, order="sorted")
 
 
-def replacing_with(value):
-    async def replace(txn):
-        await txn.get("1")
-        txn.set("1", value)
+class RepeatedDraws:
+    """Draws from hypothesis once. After `again`, it repeats these draws for the same edit of another object."""
 
-    return replace
+    def __init__(self, data):
+        self._data, self._drawn, self._position = data, [], 0
+
+    def again(self):
+        self._position = 0
+        return self
+
+    def draw(self, strategy):
+        if self._position == len(self._drawn):
+            self._drawn.append(self._data.draw(strategy))
+        self._position += 1
+        return self._drawn[self._position - 1]
+
+
+def in_transaction(change):
+    async def run(txn):
+        txn.set("1", change((await txn.get("1")).value))
+
+    return run
 
 
 @virtual_time
-async def check_writes(model: type[BaseModel], stored, value, patch, expected):
+async def check_writes(model: type[BaseModel], stored, change, patch, expected):
     async with client_of() as client:
         collection = client.collection(model, prefix="r/")
         for records in collection, client.namespace("r/").with_codec(Codec.json(model)):
-            await check(client, stored, records.update("1", lambda _: value), expected)
-            await check(client, stored, records.transaction(replacing_with(value)), expected)
+            await check(client, stored, records.update("1", change), expected)
+            await check(client, stored, records.transaction(in_transaction(change)), expected)
         for return_record in (False, True) if patch else ():  # the cluster or the client applies it
             await check(client, stored, collection.patch("1", **patch, return_record=return_record), expected)
 
@@ -206,11 +225,19 @@ def test_a_write_keeps_what_it_does_not_change(data):
     """That holds for `update`, `txn.set` and `patch`, and includes the other elements of an edited list."""
     shape, stored = drawn_record(data, ROUNDED + CONVERTED, ["Key", "x"])
     value, expected = shape.annotation.model_validate_json(stored), parsed(stored)
-    if data.draw(st.integers(0, 3)):
-        patch = edit(data, shape.fields["it"], expected["it"], value.it, ("", "it"))
-    else:
-        value.count, expected["count"], patch = 1, written(1), {"add": {"count": 1}}
-    check_writes(shape.annotation, stored, value, patch, expected)
+    draws = RepeatedDraws(data)
+
+    def edit_record(document, value):
+        if draws.again().draw(st.integers(0, 3)):
+            return edit(draws, shape.fields["it"], document["it"], value.it, ("", "it"))
+        value.count, document["count"] = 1, written(1)
+        return {"add": {"count": 1}}
+
+    def change(given):
+        edit_record(parsed(stored), given)
+        return given
+
+    check_writes(shape.annotation, stored, change, edit_record(expected, value), expected)
 
 
 @virtual_time

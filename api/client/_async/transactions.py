@@ -8,6 +8,8 @@ See docs/guide/transactions.md.
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Sequence
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
@@ -52,6 +54,7 @@ from .transaction_queries import AsyncTransactionQuery, TransactionSelection
 from .unawaited_writes import check_writes_ended, note_awaited_writes
 
 if TYPE_CHECKING:
+    from .._models.object_snapshots import GivenObject
     from .client import AsyncClient
 
 Result = TypeVar("Result")
@@ -73,7 +76,11 @@ class AsyncKeySpace(Protocol[Decoded, Key]):
 
     def decoded(self, record: Record) -> Record[Decoded, Key]: ...
 
-    def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes: ...
+    def _remembered(self, stored: bytes, value: Decoded, *, is_new: bool) -> "list[GivenObject]": ...
+
+    def _encoded(
+        self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
+    ) -> bytes: ...
 
     async def _before_write(self) -> None: ...
 
@@ -127,7 +134,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         """
         if default is NoDefault.NO_DEFAULT:
             (whole_key,) = await self._fetch([key])
-            return self._space.decoded(self._existing(whole_key))
+            return self._handed_out(self._space.decoded, self._existing(whole_key))
         (record,) = await self.get_many([key])
         return record or default
 
@@ -137,7 +144,15 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
 
     async def get_many(self, keys: Iterable[AnyKey]) -> list[Record[Decoded, Key] | None]:
         """Fetches `keys` concurrently, and returns their records in the same order, with None for missing keys."""
-        return [self._space.decoded(each) if each else None for each in await self._whole_records(check_keys(keys))]
+        records = await self._whole_records(check_keys(keys))
+        return [self._handed_out(self._space.decoded, each) if each else None for each in records]
+
+    def _handed_out(self, decode: Callable[[Record], Record[Decoded, Key]], record: Record) -> Record[Decoded, Key]:
+        """Decodes a record for the function, and remembers the objects in it for a later `set`."""
+        decoded = decode(record)
+        if given := self._space._remembered(record.value, decoded.value, is_new=True):
+            self._reads.given.setdefault(record.key, []).extend(given)
+        return decoded
 
     def query(
         self,
@@ -163,7 +178,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         selection = self._space._transaction_selection(filter, order_by, prefix, hash_tag, may_scan, self._timeout)
         return AsyncTransactionQuery(
             sender=sender_of(self._space.client),
-            selection=selection,
+            selection=replace(selection, converter=lambda: partial(self._handed_out, selection.converter())),
             limit=limit,
             reads=self._reads,
             timeout=self._timeout,
@@ -209,10 +224,13 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         refuse_options("set", unsupported)
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
-            encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
+            given = self._reads.given.get(whole_key, ())
+            encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key), given)
             entries = {} if indexes is None else indexes
             write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
             self._reads.write(whole_key, write, self._space._before_write)
+            if given:  # the function may go on editing the value, and set it again
+                self._reads.given[whole_key] = self._space._remembered(encoded, value, is_new=False)
 
     def delete(self, key: AnyKey, **unsupported: Never) -> None:
         """Deletes `key` on commit, if it exists."""

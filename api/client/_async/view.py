@@ -1,6 +1,6 @@
 """Namespaces and codecs. See docs/guide/records.md."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from copy import deepcopy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
@@ -21,8 +21,10 @@ from .._core.value_codecs import (
     Decoded,
     Model,
     codec_of,
+    decode_json,
     decoded_record,
     decoded_results,
+    may_lose_digits,
     without_errors,
 )
 from .._core.wire import delete_range_request, start_of
@@ -76,6 +78,7 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
     from .._models.model_writes import OnLoss
+    from .._models.object_snapshots import GivenObject
     from .client import AsyncClient
     from .collection import AsyncCollection
     from .transaction_queries import TransactionSelection
@@ -181,7 +184,17 @@ class AsyncView(Generic[Decoded]):
         """Converts a record read through the client by removing the view's prefix and decoding the value."""
         return decoded_record(record, record.key.removeprefix(self.prefix), self._decode(record.key, record.value))
 
-    def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
+    def _remembered(self, stored: bytes, value: Decoded, *, is_new: bool) -> "list[GivenObject]":
+        """Returns what `_encoded` needs to recognize the parts of a value after the application has edited it."""
+        if self.codec.encode is not encode_json or (self.codec.decode is decode_json and not may_lose_digits(stored)):
+            return []
+        from .._models.object_snapshots import remembered
+
+        return remembered(stored, value, is_new=is_new)
+
+    def _encoded(
+        self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
+    ) -> bytes:
         """Returns what an update or a transaction writes. JSON keeps the parts of `stored` that have not changed."""
         encoded = self._encode(value)
         if stored is None or self.codec.encode is not encode_json:
@@ -192,7 +205,7 @@ class AsyncView(Generic[Decoded]):
             from .._models.model_objects import is_same  # most applications never need these modules
             from .._models.model_records import LoadedRecord
 
-            merged = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json).updated(value)
+            merged = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json, given=given).updated(value)
             # A field that the type reads but never writes must not come back with its old value.
             found = self.codec.decode(merged)
             return merged if is_same(found, value) or is_same(found, self.codec.decode(encoded)) else encoded
@@ -414,8 +427,13 @@ class AsyncView(Generic[Decoded]):
 
         def changed(stored: bytes | NoDefault | None) -> bytes:
             nonlocal new
-            new = function(self._decode(whole_key, stored) if isinstance(stored, bytes) else deepcopy(default))
-            return self._encoded(whole_key, check_updated(new), stored if isinstance(stored, bytes) else None)
+            if not isinstance(stored, bytes):
+                new = function(deepcopy(default))
+                return self._encoded(whole_key, check_updated(new), None)
+            present = self._decode(whole_key, stored)
+            given = self._remembered(stored, present, is_new=True)
+            new = function(present)
+            return self._encoded(whole_key, check_updated(new), stored, given)
 
         entries = (lambda _: indexes(new)) if callable(indexes) else indexes
         missing = default if default is NoDefault.NO_DEFAULT else None

@@ -76,6 +76,7 @@ from .._models.model_shards import ShardedKeys, ShardValue, keys_of
 from .._models.model_times import ordering_times, selection_test, warn_of_order
 from .._models.model_writes import ModelWriter, OnLoss
 from .._models.models import ModelMismatch, check_is_object, is_model
+from .._models.object_snapshots import GivenObject, remembered
 from .._transport.channels import now_s
 from ..operations import (
     AnyKey,
@@ -314,11 +315,17 @@ class Collection(Generic[Model, Key, KeyInShard]):
         value = self._keys.loaded(record.key, record.value)
         return decoded_record(record, self._keys.own(record.key), value)
 
-    def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
+    def _remembered(self, stored: bytes, value: Model, *, is_new: bool) -> list[GivenObject]:
+        """Returns what `_encoded` needs to recognize the parts of an object after the application has edited it."""
+        return remembered(stored, value, is_new=is_new)
+
+    def _encoded(
+        self, whole_key: bytes, value: Model, stored: bytes | None, given: Sequence[GivenObject] = ()
+    ) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
         if stored is None:
             return self._keys.checked(whole_key, self._writer.encode(value))
-        return self._keys.checked(whole_key, self._writer.encode_over(stored, value, self._indexes.entries))
+        return self._keys.checked(whole_key, self._writer.encode_over(stored, value, given, self._indexes.entries))
 
     def _patched(self, record: Record, changes: Mapping[str, object] | None, edits: EditOptions) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
@@ -479,7 +486,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
         def changed(stored: bytes | None) -> bytes:
             present = deepcopy(default) if stored is None else self._keys.loaded(whole_key, stored)
-            return self._encoded(whole_key, check_updated(function(present)), stored)
+            given = [] if stored is None else self._remembered(stored, present, is_new=True)
+            return self._encoded(whole_key, check_updated(function(present)), stored, given)
 
         self._before_write()
         missing: Any = default if default is NoDefault.NO_DEFAULT else None

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import islice
 from types import CoroutineType
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ....ring.feature_levels import REREAD_VALIDATION_LEVEL
 from ..._internal.arguments import check_seconds
@@ -41,6 +41,9 @@ from ..results import Record
 from .routing import Routing
 from .wire import indexes_of
 
+if TYPE_CHECKING:
+    from .._models.object_snapshots import GivenObject
+
 Records: TypeAlias = Mapping[bytes, Record | None]
 """Records by their keys. None stands for a key without a record."""
 Writes: TypeAlias = Mapping[bytes, Set[bytes] | Delete]
@@ -58,6 +61,8 @@ class ReadSet:
         """The `before_write` of each view and collection through which the run has stored a value."""
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
+        self.given: dict[bytes, list[GivenObject]] = {}
+        """The objects that the function has for each key. A write recognizes the elements of lists by them."""
         self.has_ended = False
         self.needs_higher_level = False
         """Whether a read or write was refused because of the feature level that the client knows."""
@@ -81,6 +86,7 @@ class ReadSet:
         with self.lock:
             self.has_ended = True
         self.called_writes.clear()  # an unfinished one refers to this object
+        self.given.clear()
 
     def check_open(self) -> None:
         if self.has_ended:

@@ -29,6 +29,8 @@ LONG_NUMBER = re.compile(rb"[0-9.]{64}")
 msgspec cuts an exponent off after five digits, which changes the result for some numbers of over 9,600 digits.
 """
 
+FRACTION = re.compile(rb"[0-9][.eE][-+0-9]")
+
 INDEXES_SLOT = vars(Record)["indexes"]
 """Gives access to a record's index entries without decoding them. See stored_pages.py."""
 
@@ -74,6 +76,11 @@ def decode_json(value: bytes) -> Any:
         except (ValueError, RecursionError):
             pass  # `json` also accepts NaN, lone surrogates and UTF-16, and applications catch its errors
     return json.loads(value)
+
+
+def may_lose_digits(value: bytes) -> bool:
+    """Whether a JSON text may have an array, and a number that `decode_json` reads as a float."""
+    return b"[" in value and FRACTION.search(value) is not None
 
 
 CodecName: TypeAlias = Literal["bytes", "text", "json", "msgpack"] | ModuleType

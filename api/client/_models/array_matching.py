@@ -1,14 +1,13 @@
-"""Matches the elements of two versions of a JSON array, so that a rewrite can keep each element as it is stored.
+"""Matches the elements of a stored JSON array to those that a model has loaded from it.
 
-A model may skip, convert and reorder elements when it loads an array, and the application then edits the result.
-`stored_positions` traces the first step back, and `earlier_positions` the second. Values are JSON with Raw numbers.
+A model may skip, convert and reorder elements, and tells nobody, so only their values can trace this step back. What
+the application does afterwards is traced by identity (part_origins.py). Values are JSON with Raw numbers.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Container, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Any
 
-from msgspec import Raw
 from msgspec.json import encode
 
 from ..._internal.documents.precision import is_read_as, rough_forms
@@ -18,8 +17,6 @@ PAIRS_MAX = 100_000
 
 TRIALS_MAX = 200
 """Limits how often a record is loaded to find the skipped elements of one array. Similarity decides the rest."""
-
-OWN_IDS = ("id", "_id")
 
 
 def stored_positions(stored: list[Any], loaded: list[Any], is_skipped: Callable[[set[int]], bool]) -> dict[int, int]:
@@ -48,93 +45,23 @@ def _skipped_positions(stored: list[Any], loaded: list[Any], is_skipped: Callabl
     return skipped
 
 
-def earlier_positions(before: list[Any], after: list[Any]) -> dict[int, int]:
-    """Maps the positions in an edited array to the earlier ones. New elements have none.
+def equal_pairs(old: Mapping[int, Hashable], new: Mapping[int, Hashable]) -> dict[int, int]:
+    """Maps the positions in `new` to those in `old` that have the same key, if both have that key equally often.
 
-    An element that equals no earlier one is an edit of the one with the same identifier, or of one that stood behind
-    the same unchanged element, or else of the one in its own place.
-
-    >>> earlier_positions(["a", "b", "c"], ["b", "new", "C"])
-    {0: 1, 2: 2}
+    >>> equal_pairs({0: "a", 1: "b", 2: "b"}, {0: "b", 1: "a"})
+    {1: 0}
     """
-    positions = _equal_positions(list(map(encode, before)), list(map(encode, after)))
-    if (name := _identifying_field(before, after)) is not None:
-        sources = {encode(each[name]): source for source, each in enumerate(before)}
-        identifiers = enumerate(encode(each[name]) for each in after)
-        positions = {target: sources[each] for target, each in identifiers if each in sources}
-        if name in OWN_IDS:  # an element with another id is a new one, unless nothing else in it has changed
-            return positions | _renumbered(before, after, name, positions)
-    old_gaps = _gaps(len(before), {each: each for each in positions.values()})
-    for anchor, gap in _gaps(len(after), positions).items():
-        old_gap = old_gaps.get(anchor, [])
-        if len(gap) == len(old_gap):
-            positions.update(zip(gap, old_gap, strict=True))
-        else:
-            positions.update(_paired(before, old_gap, after, gap))
-    left = set(range(len(before))).difference(positions.values())
-    return positions | {each: each for each in range(len(after)) if each not in positions and each in left}
+    sources = grouped(old)
+    groups = [(targets, sources[key]) for key, targets in grouped(new).items() if len(targets) == len(sources[key])]
+    return {target: source for group in groups for target, source in zip(*group, strict=True)}
 
 
-def _renumbered(before: list[Any], after: list[Any], name: str, known: Mapping[int, int]) -> dict[int, int]:
-    """Returns the positions at which only the field `name` has changed."""
-    free = set(range(min(len(before), len(after)))).difference(known, known.values())
-    return {each: each for each in free if before[each] | {name: None} == after[each] | {name: None}}
-
-
-def _identifying_field(before: list[Any], after: list[Any]) -> str | None:
-    """Returns the id of the objects in an array, or else the first text or reference that tells them all apart.
-
-    Other numbers identify nothing, because an edit often gives an object the amount or the rank of another one.
-
-    >>> _identifying_field([{"rank": Raw(b"1"), "unit": "kg", "sku": "a"}], [{"unit": "kg", "sku": c} for c in "ab"])
-    'sku'
-    """
-    elements = [*before, *after]
-    if not before or not all(isinstance(each, dict) for each in elements):
-        return None
-    for name in (*OWN_IDS, *before[0]):
-        kinds = (str, Raw) if name in OWN_IDS or name.endswith(("_id", "Id")) else (str,)
-        if all(isinstance(each.get(name), kinds) for each in elements) and all(
-            len({encode(each[name]) for each in array}) == len(array) for array in (before, after)
-        ):
-            return str(name)
-    return None
-
-
-def _equal_positions(before: list[bytes], after: list[bytes]) -> dict[int, int]:
-    """Pairs equal elements. Those that occur several times may differ in the record, so they keep their order."""
-    common = next((each for each, (old, new) in enumerate(zip(before, after, strict=False)) if old != new), len(before))
-    shift = len(before) - len(after)
-    # After a single insertion or removal, all other elements are in line from the start or from the end.
-    in_line = {each: each if each < common else each + shift for each in range(len(after))}
-    in_line = {target: source for target, source in in_line.items() if target < common or source >= common}
-    in_line = {target: source for target, source in in_line.items() if before[source] == after[target]}
-    sources = _grouped(before, set(in_line.values()))
-    positions: dict[int, int] = {}
-    for text, targets in _grouped(after, in_line).items():
-        count = min(len(targets), len(sources[text]))
-        positions.update(zip(sorted(targets[:count]), sorted(sources[text][:count]), strict=True))
-    return positions
-
-
-def _grouped(texts: list[bytes], preferred: Container[int]) -> defaultdict[bytes, list[int]]:
-    """Returns the positions of each text, the `preferred` ones first."""
+def grouped(keys: Mapping[int, Hashable]) -> defaultdict[Hashable, list[int]]:
+    """Returns the positions of each key."""
     groups = defaultdict(list)
-    for position in sorted(range(len(texts)), key=lambda each: each not in preferred):
-        groups[texts[position]].append(position)
+    for position, key in keys.items():
+        groups[key].append(position)
     return groups
-
-
-def _gaps(length: int, anchors: Mapping[int, int]) -> dict[int | None, list[int]]:
-    """Groups the positions that are not among the `anchors` by the value of the anchor before them."""
-    gaps: dict[int | None, list[int]] = {}
-    anchor = None
-    for position in range(length):
-        if position in anchors:
-            anchor = anchors[position]
-        else:
-            gaps.setdefault(anchor, []).append(position)
-    return gaps
 
 
 def _paired(old: list[Any], sources: Sequence[int], new: list[Any], targets: Sequence[int]) -> dict[int, int]:

@@ -212,6 +212,7 @@ class ModelPatch:
     def applied_to(self, key: bytes, stored: bytes) -> bytes:
         """The new value of a record. It keeps fields that the model does not know. Raises ModelMismatch."""
         record = self._loaded(key, stored)
+        record.keep_all_skipped()
         value = record.value
         given: dict[Path, object] = {}
         for path in self._steps:

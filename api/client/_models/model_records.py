@@ -4,75 +4,51 @@ Three documents are compared: the stored one, what the model writes for the obje
 writes for the new one. What only the first has is unknown to the model. See docs/guide/schema-migrations.md.
 """
 
-from collections.abc import Callable, Container, Mapping, Sequence
-from dataclasses import dataclass
-from functools import partial
-from typing import Any, TypeAlias
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import Any
 
 import msgspec
 
 from ..._internal.documents.precision import in_type_of, is_read_as, is_respelling
-from .array_matching import earlier_positions, similar_positions, stored_positions
-from .model_objects import fields_of, is_same, members
-from .models import ModelField, is_model, is_root_model, model_fields, parsed, unchecked_json
-
-FieldPath: TypeAlias = tuple[str, ...]
-"""The stored names of the model fields that lead to a value, without positions and the keys of dictionaries."""
-
-
-@dataclass(frozen=True, slots=True)
-class WrittenPart:
-    """A part of an object, and the `document` that the model writes for it. `value` is None if it is not known."""
-
-    document: Any
-    value: Any
-    path: FieldPath = ()
-
-    def unwrapped(self) -> Any:
-        value = self.value
-        while is_root_model(type(value)):
-            value = value.root
-        return value
-
-    def fields(self) -> dict[str, ModelField]:
-        """The model's fields, by the names that they have in the document."""
-        kind = type(self.unwrapped())
-        fields = model_fields(kind).values() if is_model(kind) else ()
-        return {each.stored_name: each for each in fields if each.stored_name in self.document}
-
-    def parts(self) -> dict[Any, "WrittenPart"]:
-        """The members of an object by their names, or the elements of an array by their positions."""
-        value = self.unwrapped()
-        if isinstance(self.document, list):
-            elements = members(value) or {}
-            return {at: WrittenPart(each, elements.get(at), self.path) for at, each in enumerate(self.document)}
-        if is_model(type(value)):
-            by_name = fields_of(value)
-            values = {name: by_name[field.name] for name, field in self.fields().items()}
-            return {
-                name: WrittenPart(each, values.get(name), (*self.path, name)) for name, each in self.document.items()
-            }
-        values = {str(name): each for name, each in (members(value) or {}).items()}
-        return {name: WrittenPart(each, values.get(name), self.path) for name, each in self.document.items()}
+from .model_objects import is_same
+from .models import ModelField, parsed, unchecked_json
+from .object_snapshots import GivenObject, snapshot_of
+from .part_origins import OriginFinder, carry_origins
+from .written_parts import FieldPath, SourceDocument, WrittenPart, stored_keys
 
 
 class LoadedRecord:
     """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise.
+
+    `given` are the objects that the application has for this record. The first write is that of the object that it
+    means. Any other object that is written afterwards must be what the model loads from that result.
 
     Each write lets an `Overlay` merge the three documents. Whether a stored part can stay is found by trial: the result
     is loaded and written again (`_as_read`), and compared with what is meant.
     """
 
     def __init__(
-        self, *, stored: bytes, load: Callable[[bytes], Any], dump: Callable[[Any], bytes] = unchecked_json
+        self,
+        *,
+        stored: bytes,
+        load: Callable[[bytes], Any],
+        dump: Callable[[Any], bytes] = unchecked_json,
+        given: Sequence[GivenObject] = (),
     ) -> None:
         self.value = load(stored)
         self._load = load
         self._dump = dump
+        self._given = [(each.snapshot, each.stored == stored) for each in given]
         self._original = parsed(stored)
         self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
         self._before = parsed(dump(self.value))  # what the model writes for the loaded object
-        self._positions_by_array: dict[int, dict[int, int]] = {}
+        self._meant: WrittenPart | None = None
+        self._keeps_all_skipped = False
+
+    def keep_all_skipped(self) -> None:
+        """Keeps the skipped elements even of a list that loses all others, as when a patch removes them by name."""
+        self._keeps_all_skipped = True
 
     def forget(self, steps: Sequence[ModelField]) -> None:
         """Drops the stored field at the end of the steps, with any unknown fields in it, as it will be replaced."""
@@ -84,11 +60,11 @@ class LoadedRecord:
 
     def rewritten(self, value: Any) -> bytes:
         """The JSON of `value` as the model writes it, with the unknown fields and the digits of the record."""
-        return self._text(value, Overlay(find_stored=self._stored_positions))
+        return self._text(self._traced(value), Overlay())
 
     def migrated(self) -> bytes:
         """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
-        return self._text(self.value, Overlay(find_stored=self._stored_positions, restore=in_type_of))
+        return self._text(self._traced(self.value), Overlay(restore=in_type_of))
 
     def updated(self, value: Any, index_entries: Callable[[bytes], object] = lambda text: None) -> bytes:
         """Like `rewritten`, but a value that has not changed stays as it is stored.
@@ -97,9 +73,12 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        overlay = Overlay(find_stored=self._stored_positions, spares=lambda path: True)  # first try: keep all
-        spared = self._text(value, overlay)
-        if not overlay.spared or spared == (result := self.rewritten(value)):
+        if self._stored == self._before:  # the usual case: loading loses nothing
+            return msgspec.json.encode(parsed(self._dump(value)))
+        new = self._traced(value)
+        overlay = Overlay(spares=lambda path: True)  # first try: keep all
+        spared = self._text(new, overlay)
+        if not overlay.spared or spared == (result := self._text(new, Overlay())):
             return spared
         meant = self._as_read(result)
 
@@ -108,7 +87,7 @@ class LoadedRecord:
             return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
 
         # The baseline is the model's own form, with the stored values that it read as fallbacks if those load alike.
-        respelled = self._text(value, Overlay(find_stored=self._stored_positions, keeps_replaced=True))
+        respelled = self._text(new, Overlay(keeps_replaced=True))
         if keeps_replaced := respelled == result or is_read_as_meant(respelled):
             result = respelled
         entries = index_entries(result)
@@ -122,67 +101,58 @@ class LoadedRecord:
         harmless: set[FieldPath] = set()  # grows by each field that can keep its stored form
         for path in sorted(overlay.spared):
             spares = {*harmless, path}.__contains__
-            trial = Overlay(find_stored=self._stored_positions, spares=spares, keeps_replaced=keeps_replaced)
-            if is_faithful(text := self._text(value, trial)):
+            trial = Overlay(spares=spares, keeps_replaced=keeps_replaced)
+            if is_faithful(text := self._text(new, trial)):
                 harmless.add(path)
                 result = text
         return result
 
-    def _text(self, value: Any, overlay: "Overlay") -> bytes:
-        own = self._dump(value)
-        document = overlay.merged(self._stored, WrittenPart(self._before, self.value), WrittenPart(parsed(own), value))
-        if (overlay.unknown or overlay.skipped) and (expected := self._as_read(own)) is not None:
-            self._drop_what_is_read(document, overlay, expected)
+    @cached_property
+    def _old(self) -> WrittenPart:
+        old = WrittenPart(self._before, self.value)
+        SourceDocument(self._original, self._load).trace(self._stored, old)
+        return old
+
+    def _traced(self, value: Any) -> WrittenPart:
+        """Returns the parts of a new object, each with the loaded part that it continues."""
+        new = WrittenPart(parsed(self._dump(value)), value)
+        if self._meant is None:
+            OriginFinder(old=self._old, loaded=snapshot_of(self.value), given=self._given).find(new)
+            for part in (new, *new.containers()) if self._keeps_all_skipped else ():
+                part.is_replaced = False
+            self._meant = new
+        elif new.document == self._meant.document:
+            return self._meant
+        else:  # the model has converted, sorted or pruned something
+            carry_origins(self._meant, new, SourceDocument(self._meant.document, self._load))
+        return new
+
+    def _text(self, new: WrittenPart, overlay: "Overlay") -> bytes:
+        document = overlay.merged(new)
+        if overlay.unknown or overlay.skipped:
+            expected = self._as_read(msgspec.json.encode(new.document))
+            if expected is not None and self._as_read(msgspec.json.encode(document)) != expected:
+                self._drop_what_is_read(document, overlay)
         return msgspec.json.encode(document)
 
-    def _drop_what_is_read(self, document: Any, overlay: "Overlay", expected: bytes) -> None:
+    def _drop_what_is_read(self, document: Any, overlay: "Overlay") -> None:
         """Removes the unknown fields and skipped elements that would change the new object.
 
-        A validator may take a field from an earlier name, and a set would read the duplicate of a removed element.
+        A validator may take a field from an earlier name, or read only the first elements of a list.
         """
-        if self._as_read(msgspec.json.encode(document)) == expected:
-            return
         fields = [(parent, name, parent.pop(name)) for parent, name in overlay.unknown]
-        arrays = {id(array): array for array, _ in overlay.skipped}
-        complete = {key: list(array) for key, array in arrays.items()}
-        elements = [(id(array), position) for array, position in overlay.skipped]
-
-        def leave_out(places: Container[tuple[int, int]]) -> None:
-            for key, array in arrays.items():
-                array[:] = [each for position, each in enumerate(complete[key]) if (key, position) not in places]
-
-        absent = set(elements)
-        leave_out(absent)
+        arrays = [(array, list(array), loaded) for array, loaded in overlay.skipped]
+        for array, _, loaded in arrays:
+            array[:] = loaded
         without = self._as_read(msgspec.json.encode(document))
         for parent, name, member in fields:
             parent[name] = member
             if self._as_read(msgspec.json.encode(document)) != without:
                 del parent[name]
-        groups = [elements] if elements else []
-        while groups:  # by halves, because each trial loads the whole record
-            group = groups.pop()
-            leave_out(absent.difference(group))
-            if self._as_read(msgspec.json.encode(document)) == without:
-                absent.difference_update(group)
-            elif half := len(group) // 2:
-                groups += [group[half:], group[:half]]
-        leave_out(absent)
-
-    def _stored_positions(self, array: list[Any], loaded: list[Any]) -> dict[int, int]:
-        if id(array) not in self._positions_by_array:
-            self._positions_by_array[id(array)] = stored_positions(array, loaded, partial(self._is_skipped, array))
-        return self._positions_by_array[id(array)]
-
-    def _is_skipped(self, array: list[Any], positions: Container[int]) -> bool:
-        """Whether the record loads as the same object without some elements of one of its arrays."""
-        elements = list(array)
-        array[:] = [each for position, each in enumerate(elements) if position not in positions]
-        shortened = msgspec.json.encode(self._original)
-        array[:] = elements
-        try:
-            return is_same(self._load(shortened), self.value)
-        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
-            return False  # a validator needs these elements
+        for array, complete, loaded in arrays:
+            array[:] = complete
+            if self._as_read(msgspec.json.encode(document)) != without:
+                array[:] = loaded
 
     def _as_read(self, text: bytes) -> bytes | None:
         try:
@@ -201,39 +171,47 @@ class Overlay:
     def __init__(
         self,
         *,
-        find_stored: Callable[[list[Any], list[Any]], dict[int, int]],
         restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
         spares: Callable[[FieldPath], bool] = lambda path: False,
         keeps_replaced: bool = False,
     ) -> None:
-        self._find_stored = find_stored
         self._restore = restore
         self._spares = spares
         self._keeps_replaced = keeps_replaced
         self.unknown: list[tuple[dict[str, Any], str]] = []
         """The unknown fields, each with the merged object that it is in."""
-        self.skipped: list[tuple[list[Any], int]] = []
-        """The positions of the elements that the model does not load, each with the merged array that it is in."""
+        self.skipped: list[tuple[list[Any], list[Any]]] = []
+        """The merged arrays that have elements which the model does not load, each with its other elements."""
         self.spared: set[FieldPath] = set()
         """The fields whose stored form was kept."""
 
-    def merged(self, stored: Any, old: WrittenPart, new: WrittenPart) -> Any:
-        if stored == old.document or is_of_another_model(old.unwrapped(), new.unwrapped()):
-            return new.document
+    def merged(self, new: WrittenPart) -> Any:
+        old = new.origin
+        if old is None or old.is_stored_as_written:
+            return self._as_written(new)
+        stored = old.stored
         kinds = {type(stored), type(old.document), type(new.document)}
         if kinds == {dict}:
-            return self._object(stored, old, new)
-        has_parts = kinds == {list} and any(isinstance(each, dict | list) for each in stored)
+            return self._object(old, new)
         is_unchanged = old.document == new.document
-        if not has_parts and is_unchanged and is_same(old.value, new.value) and self._spare(new):
+        if kinds == {list} and (len(stored) > len(old.document) or any(isinstance(it, dict | list) for it in stored)):
+            return self._array(old, new)
+        if is_unchanged and is_same(old.value, new.value) and self._spare(new):
             return stored
         if kinds == {list}:
-            return self._array(stored, old, new)
+            return self._array(old, new)
         may_be_fallback = self._keeps_replaced and is_unchanged and isinstance(stored, str | msgspec.Raw)
         if may_be_fallback and is_same(old.value, new.value) and not is_respelling(stored, old.document):
             return stored
         is_rounded = is_unchanged and is_read_as(stored, old.document)
-        return self._restore(stored, new.document) if is_rounded else new.document
+        return self._restore(stored, new.document) if is_rounded else self._as_written(new)
+
+    def _as_written(self, new: WrittenPart) -> Any:
+        """Returns a part that inherits nothing itself. An object may have moved into it."""
+        if new.is_flat:
+            return new.document
+        merged = {name: self.merged(part) for name, part in new.parts.items()}
+        return merged if isinstance(new.document, dict) else list(merged.values())
 
     def _spare(self, part: WrittenPart) -> bool:
         """Returns whether a part keeps its stored form, and notes its field if so."""
@@ -241,76 +219,72 @@ class Overlay:
             self.spared.add(part.path)
         return is_spared
 
-    def _object(self, stored: dict[str, Any], old: WrittenPart, new: WrittenPart) -> dict[str, Any]:
-        before, fields = old.parts(), new.fields()
-        spellings = stored_keys(stored, before) if isinstance(old.unwrapped(), Mapping) else {}
+    def _object(self, old: WrittenPart, new: WrittenPart) -> dict[str, Any]:
+        spellings = stored_keys(old.stored, old)
         result = {}
-        for name, part in new.parts().items():
-            names = fields[name].names if name in fields else (spellings.get(name, name),)
-            sources = [each for each in names if each in stored]
-            has_past = sources and name in before
+        for name, part in new.parts.items():
             key = spellings[name] if name in spellings and self._spare(new) else name
-            result[key] = self.merged(stored[sources[0]], before[name], part) if has_past else part.document
+            result[key] = self.merged(part)
         # An earlier name of a field goes, or an application that reads only that would see an outdated value.
-        known = {*before, *result, *spellings.values(), *(name for each in fields.values() for name in each.names)}
-        for name, member in stored.items():
+        names = (name for each in new.fields.values() for name in each.other_names)
+        known = {*old.document, *new.document, *spellings.values(), *names}
+        for name, member in old.stored.items():
             if name not in known:
                 result[name] = member
                 self.unknown.append((result, name))
         return result
 
-    def _array(self, stored: list[Any], old: WrittenPart, new: WrittenPart) -> list[Any]:
-        before, after = old.parts(), new.parts()
-        loaded_from = self._find_stored(stored, old.document)
-        origins = earlier_positions(old.document, new.document)
-        sources = {position: loaded_from[origin] for position, origin in origins.items() if origin in loaded_from}
-        order = list(after)
-        has_no_new_order = old.document == new.document or isinstance(new.unwrapped(), set | frozenset)
-        if has_no_new_order and self._spare(new):
-            order.sort(key=lambda position: sources.get(position, len(stored)))
-        skipped = skipped_after(len(stored), set(loaded_from.values()), set(sources.values()))
-        result: list[Any] = []
-        self._add_skipped(result, [stored[each] for each in skipped.get(None, ())])
-        for position in order:
-            if (source := sources.get(position)) is None:
-                result.append(after[position].document)
-            else:
-                result.append(self.merged(stored[source], before[origins[position]], after[position]))
-                self._add_skipped(result, [stored[each] for each in skipped.get(source, ())])
+    def _array(self, old: WrittenPart, new: WrittenPart) -> list[Any]:
+        parts = list(new.parts.values())
+        places = {each: each.origin.place for each in parts if each.origin and each.origin.parent is old}
+        if len(parts) == len(old.parts):  # a skipped element stays behind one that takes the place of its neighbour
+            remaining = set(places.values())
+            pairs = zip(parts, old.parts.values(), strict=True)
+            places = {part: earlier.place for part, earlier in pairs if earlier.place not in remaining} | places
+        is_unchanged = old.document == new.document and [each.origin for each in parts] == list(old.parts.values())
+        if (is_unchanged or isinstance(new.value, set | frozenset)) and self._spare(new):
+            parts.sort(key=lambda each: len(old.stored) if places.get(each) is None else places[each])
+        skipped = skipped_after(kept_places(old, new), set(places.values()) - {None})
+        loaded = [self.merged(each) for each in parts]
+        if not skipped:
+            return loaded
+        result = [old.stored[each] for each in skipped.pop(None, ())]
+        for part, element in zip(parts, loaded, strict=True):
+            result += [element, *(old.stored[each] for each in skipped.pop(places.get(part), ()))]
+        self.skipped.append((result, loaded))
         return result
 
-    def _add_skipped(self, array: list[Any], elements: list[Any]) -> None:
-        for each in elements:
-            self.skipped.append((array, len(array)))
-            array.append(each)
+
+def kept_places(old: WrittenPart, new: WrittenPart) -> set[int]:
+    """The positions of the stored elements that the model has not loaded, but that stay in the record.
+
+    One that fails its own type may come from a newer model. A valid one was pruned by a validator, and goes, unless a
+    set has merely merged it with an element that it still has.
+    """
+    if new.is_replaced:
+        return set()
+    missing = set(range(len(old.stored))).difference(each.place for each in old.parts.values())
+    if not old.is_list:
+        return missing
+    alone = {place: old.loaded_alone(old.stored[place]) for place in missing}
+    is_set = isinstance(new.value, set | frozenset)
+    return {place for place, found in alone.items() if not found or (is_set and found[0] in new.value)}
 
 
-def is_of_another_model(old: object, new: object) -> bool:
-    """Whether two objects are of different models. The unknown fields of one union member don't belong to another."""
-    return is_model(type(old)) and is_model(type(new)) and not isinstance(new, type(old))
+def skipped_after(skipped: set[int], remaining: set[int]) -> dict[int | None, list[int]]:
+    """Groups the `skipped` positions of a stored array by the `remaining` one before them.
 
-
-def skipped_after(length: int, loaded: Container[int], remaining: Container[int]) -> dict[int | None, list[int]]:
-    """Groups the positions of a stored array that were not `loaded` by the `remaining` one before them.
-
-    >>> skipped_after(5, loaded={1, 3}, remaining={1})
+    >>> skipped_after({0, 2, 4}, remaining={1})
     {None: [0], 1: [2, 4]}
     """
     groups: dict[int | None, list[int]] = {}
     previous = None
-    for position in range(length):
+    for position in sorted(skipped | remaining):
         if position in remaining:
             previous = position
-        elif position not in loaded:
+        else:
             groups.setdefault(previous, []).append(position)
     return groups
-
-
-def stored_keys(stored: Mapping[str, Any], loaded: Mapping[str, Any]) -> dict[str, str]:
-    """Maps the keys of a dictionary that the model spells differently, such as UUIDs, to their stored spellings."""
-    old = [each for each in stored if each not in loaded]
-    new = [each for each in loaded if each not in stored]
-    return {new[target]: old[source] for target, source in similar_positions(old, new).items()} if new else {}
 
 
 def with_copied_objects(document: Any) -> Any:

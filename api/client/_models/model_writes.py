@@ -5,7 +5,7 @@ Only then are known features, such as excluded fields, serializers and secrets, 
 """
 
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 
@@ -28,6 +28,7 @@ from .models import (
     unchecked_json,
     unfit,
 )
+from .object_snapshots import GivenObject
 
 OnLoss: TypeAlias = Literal["warn", "allow", "refuse"]
 """What a write does if the model itself says that something is not stored as it is, as for an excluded field."""
@@ -50,11 +51,18 @@ class ModelWriter:
         return self.checked(value, unchecked_json)
 
     def encode_over(
-        self, stored: bytes, value: Any, index_entries: Callable[[bytes], object] = lambda text: None
+        self,
+        stored: bytes,
+        value: Any,
+        given: Sequence[GivenObject] = (),
+        index_entries: Callable[[bytes], object] = lambda text: None,
     ) -> bytes:
-        """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced."""
+        """Like `encode`, but keeps a record's unknown and unchanged fields. One that does not load is replaced.
+
+        `given` are the objects that the application has received for the record.
+        """
         try:
-            record = LoadedRecord(stored=stored, load=partial(load_model, self.model))
+            record = LoadedRecord(stored=stored, load=partial(load_model, self.model), given=given)
         except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
         return self.checked(value, partial(record.updated, index_entries=index_entries))

@@ -261,31 +261,29 @@ def test_only_plain_pydantic_models_go_to_the_cluster():
         ([Point(2), Point(1)], ["blue", "red"]),
         ([Point(2), Point(3)], ["blue", None]),
         ([Point(0), Point(1), Point(2)], [None, "red", "blue"]),
-        ([Point(1), Point(2, 5)], ["red", "blue"]),
-        ([Point(2, 5)], ["blue"]),
+        ([Point(1), Point(2, 5)], ["red", None]),
+        ([Point(2, 5)], [None]),
     ],
 )
 def test_unknown_fields_follow_the_elements_of_a_list(items, colours):
-    """An element that is equal to none of the earlier ones has those of the one whose place it has taken."""
+    """An element that is equal to none of the earlier ones inherits nothing from the one whose place it takes."""
     elements = [{"x": 1, "colour": "red"}, {"x": 2, "colour": "blue"}]
     stored = json.dumps({"name": "a", "place": {"x": 0, "z": 1}, "items": elements}).encode()
     result = json.loads(ModelWriter(Shop, "refuse").encode_over(stored, replace(load_model(Shop, stored), items=items)))
     assert ([each.get("colour") for each in result["items"]], result["place"]["z"]) == (colours, 1)
 
 
-@pytest.mark.parametrize(
-    ("name", "spell"), [("id", int), ("product_id", int), ("sku", str)], ids=["id", "reference", "text"]
-)
+@pytest.mark.parametrize(("name", "spell"), [("id", int), ("_id", str)])
 @pytest.mark.parametrize(
     ("lines", "notes"),
     [
         ([(9, 3), (1, 1), (2, 2)], [3, 1, 2]),
         ([(1, 3), (2, 2), (3, 1)], [3, 2, 1]),
         ([(7, 2), (8, 3), (9, 4)], [2, 3, None]),
-        ([(1, 1), (2, 7), (3, 3)], [1, 2, 3]),
+        ([(1, 1), (2, 7), (3, 3)], [1, None, 3]),
     ],
 )
-def test_unknown_fields_follow_an_element_that_is_changed_and_moved(name, spell, lines, notes):
+def test_unknown_fields_follow_the_id_of_a_new_object(name, spell, lines, notes):
     line = make_dataclass("Line", [("rank", int), (name, spell)])
     model = dataclass_holding(list[line])
     stored = json.dumps({"it": [{"rank": each, name: spell(each), "note": each} for each in (1, 2, 3)]}).encode()
@@ -329,7 +327,8 @@ Words = Annotated[list[str], AfterValidator(lambda texts: " ".join(texts).split(
         (set[Lowercase], ["C", "a", "B"], {"b", "c"}, ["C", "B"]),
         (set[pydantic.OnErrorOmit[int]], [1, "x", 1, 2, "y"], {2}, ["x", 2, "y"]),
         (list[Status], ["lost", "new", "found"], [Status.NEW, Status.OTHER], ["new", "found"]),
-        (list[pydantic.OnErrorOmit[bool]], ["maybe", "yes", "perhaps"], [], ["maybe", "perhaps"]),
+        (list[pydantic.OnErrorOmit[bool]], ["maybe", "yes", "perhaps"], [], []),
+        (list[pydantic.OnErrorOmit[bool]], ["maybe", "yes", "no"], [False], ["maybe", "no"]),
         (FirstTwo, [1, 2, 3], [2], [2]),
         (Words, ["a b"], ["a", "b"], ["a b"]),
         (Words, ["a b"], ["a", "b", "c"], ["a", "b", "c"]),
@@ -341,7 +340,7 @@ def test_stored_elements_stay_unless_they_would_change_the_new_list(annotation, 
     assert json.loads(result) == {"it": expected}
 
 
-def test_only_a_new_value_for_the_list_drops_skipped_elements():
+def test_a_patch_with_a_new_value_for_the_list_drops_skipped_elements():
     model = holding(list[pydantic.OnErrorOmit[int]])
     assert patched(model, {"it": ["x", 1]}, {"it": [1]}) == {"it": [1]}
 
