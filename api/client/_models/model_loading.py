@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from ..._internal.application_warnings import warn_application
+from .model_annotations import explained
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (
@@ -48,6 +49,8 @@ def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
             fill_defaults(loaded)
     except (ValueError, RecursionError) as error:
         raise mismatch(model, error, key=key) from error
+    except NameError as error:
+        raise explained(error, model) from None
     return loaded
 
 
