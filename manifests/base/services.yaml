@@ -1,5 +1,5 @@
 # For nodes: a stable DNS name for each pod. It resolves before the pod is ready, because a node needs its peers to
-# become ready.
+# become ready. Administrators use this Service, too, when no pod is ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -78,10 +78,15 @@ spec:
             - certs
             - create-node
             - $(POD_NAME)
-            {{- $service := printf "%s.%s" $name .Release.Namespace }}
             {{- $peer := printf "$(POD_NAME).%s-peers" $name }}
             {{- $inDomain := printf "%s.svc.%s" .Release.Namespace .Values.clusterDomain }}
-            {{- $hosts := list $name $service (printf "%s.svc" $service) (printf "%s.%s" $name $inDomain) $peer (printf "%s.%s" $peer $inDomain) }}
+            {{- $hosts := list }}
+            {{- /* Administrators use the peers Service, because the other one has no address while no pod is ready. */}}
+            {{- range $service := list $name (printf "%s-peers" $name) }}
+            {{- $inNamespace := printf "%s.%s" $service $.Release.Namespace }}
+            {{- $hosts = concat $hosts (list $service $inNamespace (printf "%s.svc" $inNamespace) (printf "%s.%s" $service $inDomain)) }}
+            {{- end }}
+            {{- $hosts = concat $hosts (list $peer (printf "%s.%s" $peer $inDomain)) }}
             {{- range concat $hosts .Values.tls.extraHosts }}
             - {{ quote . }}
             {{- end }}

@@ -102,7 +102,7 @@ def test_objects_are_valid_and_pods_restricted(values: tuple[str, ...]) -> None:
 
 
 def test_a_pod_gets_its_certificate_and_users(tmp_path: Path) -> None:
-    """Any pod, from the generated Secrets, and for each name of the Service."""
+    """Any pod, from the generated Secrets, and for each name of both Services."""
     resources = chart(*EVERYTHING)
     secrets = {each["metadata"]["name"]: each["data"] for each in of_kind(resources, "Secret")}
     for secret, folder in (("ringhold-ca", "ringhold-signer"), ("ringhold-users", "users")):
@@ -116,6 +116,9 @@ def test_a_pod_gets_its_certificate_and_users(tmp_path: Path) -> None:
     tls = NodeTls(files=files_of(tmp_path / "ringhold-tls", "ringhold-7"), cluster="ringhold", client_auth=False)
     for host in ("ringhold", "ringhold.default", "ringhold-7.ringhold-peers.default.svc.cluster.local", "10.0.0.1"):
         assert is_valid_for(tls.credentials, host)
+    for service in of_kind(resources, "Service"):  # only `ringhold-peers` leads to pods that are not ready
+        for domain in ("", ".default", ".default.svc", ".default.svc.cluster.local"):
+            assert is_valid_for(tls.credentials, service["metadata"]["name"] + domain)
     assert not is_valid_for(tls.credentials, "ringhold-0.ringhold-peers.default.svc.cluster.local")
     created = read_first_users(tmp_path / "users").operations
     assert [each.put_user.name for each in created if each.HasField("put_user")] == ["admin", "backup", "metrics"]
