@@ -9,7 +9,7 @@ from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
-from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
+from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE
@@ -36,7 +36,8 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
             of_usage = list(check_usage(client, status)) if status.health != "NOT_SERVING" else []
             of_partitions = list(check_partitions(client)) if status.health != "NOT_SERVING" else []
             try:
-                activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
+                if not refuses_all_requests(status):  # the client would retry until its timeout
+                    activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
             except RingholdError as error:  # an earlier release, or an outage
                 why_no_activity = f"descriptors and syncs are unknown: {error_message(error)}"
     except InvalidRequest:
@@ -58,9 +59,18 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
     for each in nodes:
-        findings = check_node(each, activities.get(each.node.name), problems, why_no_activity)
+        findings = list(check_node(each, problems))
+        if each.reachable and not refuses_all_requests(status):
+            findings += check_activity(each, activities.get(each.node.name), why_no_activity)
         yield from (finding._replace(node=each.node.name) for finding in findings)
     yield from check_links(status, problems)
+
+
+def refuses_all_requests(status: ClusterStatus) -> bool:
+    """Whether the nodes answer nothing but the status and the topology."""
+    return status.health == "NOT_SERVING" and any(
+        problem.reason == Reason.RULES_OUTDATED for problem in status.problems
+    )
 
 
 def check_links(status: ClusterStatus, closed_addresses: Container[str]) -> Iterator[Finding]:
@@ -154,19 +164,20 @@ def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Fi
     return Finding("ok", "versions", message)
 
 
-def check_node(
-    status: NodeStatus, activity: NodeActivity | None, problems: Mapping[str, str], silence: str
-) -> Iterator[Finding]:
-    """Check one node. `problems` are connection errors by address, and `silence` says why `activity` is None."""
+def check_node(status: NodeStatus, problems: Mapping[str, str]) -> Iterator[Finding]:
+    """Check the ports and the certificate of one node. `problems` are connection errors by address."""
     addresses = (status.node.grpc_address, status.node.http_address)
     if closed := [problems[address] for address in addresses if address in problems]:
         advice = "Clients on this machine need them. Check the firewall, --advertise-grpc and --advertise-http."
         yield Finding("warning", "ports", "; ".join(closed), advice if status.reachable else "Start the node.")
     else:
         yield Finding("ok", "ports", f"{' and '.join(addresses)} accept connections")
-    if not status.reachable:
-        return
-    yield judge_certificate(status.certificate_expires_in_s, is_exposed=status.insecure)
+    if status.reachable:
+        yield judge_certificate(status.certificate_expires_in_s, is_exposed=status.insecure)
+
+
+def check_activity(status: NodeStatus, activity: NodeActivity | None, silence: str) -> Iterator[Finding]:
+    """Check the descriptors and the disk of a node that answers. `silence` says why `activity` is None."""
     if activity is None:
         yield Finding("warning", "activity", silence, "Upgrade the nodes of earlier releases, or try again.")
         return
