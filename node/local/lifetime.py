@@ -75,9 +75,11 @@ class Lifetime:
                         if self._is_unused(gate, clients):  # the gate stays locked, so the next client waits
                             self._stop()
                             time.sleep(STOP_TIMEOUT_S)  # a clean stop ends the process before this returns
+                            sys.stderr.write(f"the node has no clients, but did not stop in {STOP_TIMEOUT_S:.0f} s\n")
                             self.exit(1)
                         gate.unlock()
                     time.sleep(CHECK_INTERVAL_S)
+            sys.stderr.write(f"the node exits, because its directory or {NODE_FILE} was moved or deleted\n")
         except (OSError, ValueError) as error:
             sys.stderr.write(f"can't tell whether the node has clients: {error}\n")
         finally:

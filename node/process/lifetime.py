@@ -1,6 +1,7 @@
 """The life of a node process, from its start to its exit code, in the order in which things happen."""
 
 import asyncio
+import sys
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
@@ -28,9 +29,7 @@ from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.grpc.standard_services import add_standard_services
 from ..server.http import ClusterChecks
 from ..server.listeners import bind
-from ..shutdown.shutdown import (
-    StopSignals,
-)
+from ..shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
 from ..storage.checksums import Damaged
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
@@ -63,12 +62,13 @@ class Embedding:
 class RunResult:
     """Why a run of the node ends.
 
-    `failed_part` is set if a part has failed. `newer_generation` is set if other nodes know a later generation of this
-    node: it must restart with a generation above that one.
+    `failure` is set if a part has failed, and `is_removed` if the cluster has removed the node. `newer_generation` is
+    set if other nodes know a later generation of this node: it must restart with a generation above that one.
     """
 
     stop_requested: asyncio.Event = field(default_factory=asyncio.Event)
-    failed_part: str | None = None
+    failure: str = ""
+    is_removed: bool = False
     newer_generation: int | None = None
 
     def fail(self, part: str, error: BaseException) -> None:
@@ -78,15 +78,50 @@ class RunResult:
             log.warning("restarting_with_newer_generation", reason=str(error))
             self.newer_generation = error.generation
         else:
-            log.error("node_failed", part=part, error=f"{type(error).__name__}: {error}", exc_info=error)
-            self.failed_part = part
+            log.error("node_failed", part=part, error=error_text(error), exc_info=error)
+            self.failure = f"{part} has failed: {error_text(error)}"
         self.stop_requested.set()
+
+    def stop(self, event: ShutdownEvent) -> None:
+        """End the run, because of a signal or the removal of the node."""
+        if isinstance(event, SelfRemoved):
+            self.is_removed = True
+        self.stop_requested.set()
+
+    def log_end(self) -> None:
+        """Write the last line of the log. It repeats why the node stopped by itself, because the drain logs, too."""
+        log = get_logger("node")
+        if self.failure:
+            log.error("node_stopped", reason=self.failure)
+        elif self.is_removed:
+            log.warning("node_stopped", reason="the cluster has removed this node")
+        else:
+            log.info("node_stopped")
+
+
+def error_text(error: BaseException) -> str:
+    """The message of an error for the operator, after its type unless it is a StartupError."""
+    return str(error) if isinstance(error, StartupError) else f"{type(error).__name__}: {error}"
 
 
 async def run_node(
     config: NodeConfig, link: SupervisorLink | None = None, *, embedding: Embedding | None = None
 ) -> int:
     """Run a node until it is stopped or has left. Returns the exit code: 1 if a part failed. Raises StartupError."""
+    try:
+        result = await run_generations(config, link, embedding)
+    finally:
+        if link is not None and (error := sys.exception()):  # the caller prints it as the last line of this process
+            link.report_failure(error_text(error))
+    await wait_for_library_tasks()
+    result.log_end()
+    if link is not None and result.failure:
+        link.report_failure(result.failure)
+    return 1 if result.failure else 0
+
+
+async def run_generations(config: NodeConfig, link: SupervisorLink | None, embedding: Embedding | None) -> RunResult:
+    """Run the node, and again whenever it needs a newer generation. Returns the last result. Raises StartupError."""
     prepare_process()
     log = get_logger("node")
     if config.is_exposed:
@@ -105,9 +140,7 @@ async def run_node(
         raise StartupError(
             f"a record that describes the node itself in {config.data_dir} is damaged: {error}"
         ) from error
-    await wait_for_library_tasks()
-    log.info("node_stopped")
-    return 1 if result.failed_part else 0
+    return result
 
 
 async def run_once(
@@ -161,7 +194,7 @@ async def run_once(
         try:
             await node.start(servers.peer_server)
             freeze_existing_objects()
-            make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
+            make_shutdown(node, folder, config, signals, result.stop).start()
             if link is not None:
                 node.supervisor.spawn("reports to the supervisor", link.report(node, BootClock()))
             if embedding is not None:

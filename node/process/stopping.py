@@ -49,7 +49,11 @@ def install_signal_handlers(signals: StopSignals, on_sigterm: Callable[[], None]
 
 
 def make_shutdown(
-    node: RunningNode, folder: DataDirectory, config: NodeConfig, signals: StopSignals, stop: Callable[[], None]
+    node: RunningNode,
+    folder: DataDirectory,
+    config: NodeConfig,
+    signals: StopSignals,
+    stop: Callable[[ShutdownEvent], None],
 ) -> Shutdown:
     """The part that reacts to signals and to the removal of this node. It calls `stop` when the node should stop."""
     logger, clock = get_logger("node").bind(node=node.settings.node.name), BootClock()
@@ -62,7 +66,7 @@ def make_shutdown(
                 logger.warning("node_removed", reason=reason)
             case StopDecided(action):
                 logger.info("node_stopping", action=action.value)
-        stop()
+        stop(event)
 
     return Shutdown(
         signals=signals,

@@ -53,6 +53,9 @@ STARTS_TO_LEAVE_MAX = 3
 
 POLL_INTERVAL_S = 0.1
 
+LAST_REPORT_S_MAX = 1.0
+"""How long the supervisor reads the link of a process that has exited. The link normally ends with the process."""
+
 
 async def run_machine(config: NodeConfig, given: tuple[str, ...]) -> int:
     """Run the node or nodes, and return the exit code. `given` names the explicit settings. Raises StartupError."""
@@ -111,6 +114,9 @@ class SupervisedProcess:
     """Whether its node has ever run."""
     has_failed: bool = False
     """Whether its last exit was not a clean one."""
+    failure: str = ""
+    """Why its last run has failed; empty if only the exit code is known."""
+    exit_code: int = 0
     is_removed: bool = False
 
 
@@ -124,6 +130,7 @@ class MachineSupervisor:
         self._signals = StopSignals()
         self._log = get_logger("supervisor")
         self._told_first: str | None = None  # the last text that `_tell_first` has sent
+        self._given_up_on: SupervisedProcess | None = None  # the process whose failure has stopped the others
 
     async def run(self) -> int:
         """Supervise until all processes have ended. Returns the exit code: 1 if one of them failed, else 0."""
@@ -132,7 +139,20 @@ class MachineSupervisor:
         async with asyncio.TaskGroup() as tasks:
             for child in self._children:
                 tasks.create_task(self._keep_running(child))
+        self._log_end()
         return int(any(child.has_failed for child in self._children))
+
+    def _log_end(self) -> None:
+        """Write the last line of the log, with the reason unless a signal has stopped all processes cleanly."""
+        # The others may fail merely because they were interrupted while they started.
+        candidates = [self._given_up_on, *self._children]
+        if failed := next((child for child in candidates if child is not None and child.has_failed), None):
+            reason = failed.failure or f"it {exit_text(failed.exit_code)}"
+            self._log.error("processes_stopped", process=failed.number, reason=reason)
+        elif all(child.is_removed for child in self._children):
+            self._log.warning("processes_stopped", reason="the cluster has removed the nodes of all processes")
+        else:
+            self._log.info("processes_stopped")
 
     @property
     def _is_stopping(self) -> bool:
@@ -157,6 +177,7 @@ class MachineSupervisor:
             starts_to_leave += self._is_stopping
             started_at = loop.time()
             code, was_asked = await self._run_process(child)
+            child.exit_code = code
             child.has_failed = code != 0 and not (self._is_stopping and -code in (signal.SIGTERM, signal.SIGINT))
             if child.has_started and (identity := self._identity(child)) and identity.left:
                 child.is_removed = True
@@ -169,15 +190,21 @@ class MachineSupervisor:
                     self._signals.interrupt()
                 return
             if all(each.has_failed and not each.has_started for each in self._children):
-                self._signals.interrupt()  # the settings are wrong, and each process has said so
+                self._give_up(child)  # the settings are wrong, and each process has said so
             if loop.time() - started_at >= STABLE_S:
                 delay_s = RESTART_DELAY_S_MIN
             restart = {} if self._is_stopping else {"restart_in_s": delay_s}
-            self._log.error("process_exited", process=child.number, reason=exit_text(code), **restart)
+            cause = {"error": child.failure} if child.failure else {}
+            self._log.error("process_exited", process=child.number, reason=exit_text(code), **cause, **restart)
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
                     await self._wait_until(lambda: False)  # sleeps for `delay_s`, unless the supervisor stops
             delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
+
+    def _give_up(self, child: SupervisedProcess) -> None:
+        """Stop all processes, because this one can't start."""
+        self._given_up_on = self._given_up_on or child
+        self._signals.interrupt()
 
     def _must_start_to_leave(self, child: SupervisedProcess, starts: int) -> bool:
         return self._may_leave and starts < STARTS_TO_LEAVE_MAX and self._is_member(child)
@@ -194,7 +221,7 @@ class MachineSupervisor:
         if asks_for_zone(self._machine) or not self._is_certificate_accepted():
             await self._wait_until(lambda: first.has_started or first.has_failed)
             if not first.has_started:
-                self._signals.interrupt()  # the others wait for what only the first process can find out
+                self._give_up(first)  # the others wait for what only the first process can find out
         if not self._is_certificate_accepted() and not self._is_stopping and child.number == 2:
             reason = "with TLS, further processes start when the first has joined a cluster of feature level 3"
             self._log.warning("processes_waiting", reason=reason)
@@ -223,6 +250,7 @@ class MachineSupervisor:
     async def _run_process(self, child: SupervisedProcess) -> tuple[int, bool]:
         """Start the process and wait for its end. Returns its exit code, and whether it was asked to stop."""
         variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}  # so that it runs the same installation
+        child.failure = ""
         own_end, other_end = socket.socketpair()
         reader, link = await asyncio.open_connection(sock=own_end)
         try:
@@ -233,14 +261,15 @@ class MachineSupervisor:
         except OSError as error:  # out of memory or of processes, which may pass
             link.close()
             self._log.error("process_not_started", process=child.number, reason=str(error))
+            child.failure = f"it could not be started: {error}"
             return 1, False
         self._log.info("process_started", process=child.number, pid=process.pid)
         link.write(encode_line(Assignment(self._machine.model_dump_json(), self._given, child.number)))
         child.link = link
         asked = asyncio.Event()
         async with asyncio.TaskGroup() as tasks:
+            reading = tasks.create_task(self._read_reports(child, reader))
             attendants = [
-                tasks.create_task(self._read_reports(child, reader)),
                 tasks.create_task(self._kill_if_silent(child, process)),
                 tasks.create_task(self._pass_on_sigterm(child, process, asked)),
                 tasks.create_task(self._pass_on_interrupt(process, asked)),
@@ -248,6 +277,9 @@ class MachineSupervisor:
             code = await process.wait()
             for task in attendants:
                 task.cancel()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(LAST_REPORT_S_MAX):
+                    await reading
         link.close()
         child.link = None
         child.report = None
@@ -259,7 +291,11 @@ class MachineSupervisor:
     async def _read_reports(self, child: SupervisedProcess, reader: asyncio.StreamReader) -> None:
         with suppress(ConnectionError, asyncio.IncompleteReadError):  # the process has ended
             while True:
-                child.report = msgspec.json.decode(await reader.readuntil(), type=ProcessReport)
+                report = msgspec.json.decode(await reader.readuntil(), type=ProcessReport)
+                if report.failure:
+                    child.failure = report.failure
+                    return
+                child.report = report
                 child.silent_checks = 0
                 child.has_started = True
                 if asks_for_zone(self._machine):
@@ -275,6 +311,7 @@ class MachineSupervisor:
             child.silent_checks += child.report is not None
             self._tell_first()
         self._log.error("process_hangs", process=child.number, pid=process.pid)
+        child.failure = "it did not respond, and was killed"
         send(process, signal.SIGKILL)
 
     async def _pass_on_sigterm(

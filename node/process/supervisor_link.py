@@ -16,6 +16,7 @@ from typing import BinaryIO, NoReturn
 import msgspec
 
 from ..config import NodeConfig
+from ..logs import get_logger
 from ..node import RunningNode
 from ..runtime.clock import Clock
 from .division import process_config
@@ -25,6 +26,8 @@ REASON_CHARACTERS_MAX = 1_000
 """Keeps a report so short that the socket takes all of it or nothing."""
 REPORT_INTERVAL_S = 0.5
 """The health check of the first process learns this much later that another one has fallen behind."""
+LAST_LINE_S_MAX = 0.5
+"""How long a process without a supervisor tries to log why it ends. Nobody may be reading its log any more."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,10 +41,14 @@ class Assignment:
 
 @dataclass(frozen=True, slots=True)
 class ProcessReport:
-    """The heartbeat of a process's event loop. `waiting_for` is why its node has not caught up, or empty."""
+    """The heartbeat of a process's event loop. `waiting_for` is why its node has not caught up, or empty.
+
+    A report with a `failure` is no heartbeat, but the last message of a process that exits for this reason.
+    """
 
     waiting_for: str
     zone: str
+    failure: str = ""
 
 
 def encode_line(message: Assignment | ProcessReport | str) -> bytes:
@@ -54,6 +61,7 @@ class SupervisorLink:
     def __init__(self) -> None:
         lines = open(STDIN, "rb", buffering=0, closefd=False)  # noqa: SIM115 - read until the process ends
         assignment = msgspec.json.decode(lines.readline() or die(), type=Assignment)
+        self._socket = socket.socket(fileno=os.dup(STDIN))  # open until the process ends
         self.number = assignment.number
         self.config = process_config(NodeConfig.model_validate_json(assignment.machine), self.number, assignment.given)
         self.others_waiting_for = "the other processes are starting" if self.number == 1 else ""
@@ -64,18 +72,31 @@ class SupervisorLink:
         with suppress(ConnectionError):  # the supervisor was killed before it had read a report
             for line in lines:
                 self.others_waiting_for = json.loads(line)
-        die()
+        last_line = threading.Thread(target=log_lost_supervisor, daemon=True, name="last line")
+        try:
+            last_line.start()
+            last_line.join(LAST_LINE_S_MAX)
+        finally:
+            die()
 
     async def report(self, node: RunningNode, clock: Clock) -> None:
         """Send reports to the supervisor until cancelled."""
-        with socket.socket(fileno=os.dup(STDIN)) as link:
-            while True:
-                line = encode_line(
-                    ProcessReport(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone)
-                )
-                with suppress(BlockingIOError, ConnectionError):  # a supervisor that is paused must not stall the node
-                    link.send(line, socket.MSG_DONTWAIT)
-                await clock.sleep(REPORT_INTERVAL_S)
+        while True:
+            self._send(ProcessReport(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone))
+            await clock.sleep(REPORT_INTERVAL_S)
+
+    def report_failure(self, reason: str) -> None:
+        """Tell the supervisor why this process is about to exit, because the supervisor writes the last line."""
+        failure = reason[:REASON_CHARACTERS_MAX].encode(errors="backslashreplace").decode()  # paths need not be UTF-8
+        self._send(ProcessReport("its process has failed", self.config.zone, failure))
+
+    def _send(self, report: ProcessReport) -> None:
+        with suppress(BlockingIOError, ConnectionError):  # a supervisor that is paused must not stall the node
+            self._socket.send(encode_line(report), socket.MSG_DONTWAIT)
+
+
+def log_lost_supervisor() -> None:
+    get_logger("node").error("node_stopped", reason="its supervisor has ended")
 
 
 def die() -> NoReturn:

@@ -115,7 +115,7 @@ def test_a_restored_disk_is_refused_and_rebuilt(two: Sequence[NodeProcess], tmp_
     assert node.wait() == 1
     known = "the other nodes know generation 7 of this node, but here it is 2"  # from gossip or from a peer's hello
     assert known in node.output or "this node has reported batch" in node.output
-    assert "old state of the disk" in node.output
+    assert "old state of the disk" in node.output.splitlines()[-1]
     shutil.rmtree(node.data_dir / "engine")
     node.start()
     wait_until(lambda: generation_of(node) == 8, "its generation is higher than the known one")

@@ -201,6 +201,7 @@ def check_node_exits(node: NodeProcess) -> None:
     node.start()
     assert node.wait() == 0
     assert "node_removed" in node.output
+    assert "the cluster has removed this node" in node.output.splitlines()[-1]
     assert identity_of(node).left
 
 

@@ -211,6 +211,28 @@ def test_the_supervisor_gives_up_if_no_process_can_start(tmp_path: Path) -> None
     a.start()
     assert a.wait() == 1
     assert "process-2 has an engine, but its identity.json is missing" in a.output
+    assert re.search("processes_stopped .* has an engine, but its identity.json is missing", a.output.splitlines()[-1])
+
+
+@pytest.mark.exhaustive
+def test_the_supervisor_says_that_all_its_nodes_were_removed(tmp_path: Path) -> None:
+    a, b = nodes = machines(tmp_path, "ab", 2, "--replication-factor", "1")
+    set_processes(a, 1)
+    with running_nodes(nodes), Client(a.grpc) as client:
+        wait_for_members(client, ["a", "b", "b~2"])
+        client.admin.decommission("b")
+        client.admin.decommission("b~2")
+        assert b.wait(PROGRESS_TIMEOUT_S) == 0
+    assert "the cluster has removed the nodes of all processes" in b.output.splitlines()[-1]
+
+
+def test_processes_say_that_their_supervisor_has_ended(tmp_path: Path) -> None:
+    (a,) = machines(tmp_path, "a", 2)
+    with running_nodes([a]):
+        wait_until(lambda: a.output.count("node_ready") == 2, "both processes are running")
+        a.kill()
+        wait_until(lambda: has_ended(a), "the processes have ended with their supervisor")
+    assert a.output.count("its supervisor has ended") == 2
 
 
 @pytest.mark.exhaustive
@@ -267,4 +289,4 @@ def test_the_supervisor_gives_up_if_the_awaited_process_cannot_start(tmp_path: P
     (a.data_dir / "engine" / "file").touch()
     a.start()
     assert a.wait() == 1
-    assert "has an engine, but its identity.json is missing" in a.output
+    assert "has an engine, but its identity.json is missing" in a.output.splitlines()[-1]
