@@ -96,9 +96,13 @@ class RequestIds:
 
 def lacks_request_id(method: Method, request: Any) -> bool:
     """Whether a request is a write that could have an ID, and has none in its message."""
-    if not method.takes_request_id or getattr(request, "request_id", b""):
+    own_id: bytes = getattr(request, "request_id", b"")
+    if own_id or not method.takes_request_id:
         return False
     if isinstance(request, kv_pb2.BatchRequest):  # each write can have an ID of its own
-        kinds = ((each, each.WhichOneof("kind")) for each in request.operations)
-        return any(kind not in (None, "get") and not getattr(each, kind or "").request_id for each, kind in kinds)
+        for operation in request.operations:
+            kind = operation.WhichOneof("kind")
+            if kind is not None and kind != "get" and not getattr(operation, kind).request_id:
+                return True
+        return False
     return may_have_written(method, request)
