@@ -245,7 +245,12 @@ def test_the_product_uses_what_we_agreed_on() -> None:
 
 
 ONE_WAY_TO_PAUSE = [
-    Ban(r"\bGenerator\[", "Sliced", unless=("api/_internal/slicing.py", "node/peers/raft_websocket.py")),
+    Ban(
+        r"\bGenerator\[",
+        "Sliced",
+        # The generators of the last two wait for the network. They don't pause a computation.
+        unless=("api/_internal/slicing.py", "node/peers/raft_websocket.py", "node/server/http2/header_frames.py"),
+    ),
     Ban(
         r"(?m)^\w*(SLICE|PER_PAUSE|PER_YIELD|PER_STEP)\w*(: \w+)? = (?!.*\bWORK_PER_S)",
         "a price, with Slice.spend or per_slice",

@@ -45,8 +45,8 @@ INTEGER_BITS_MAX = 35
 KEPT_STRINGS_BYTES_MAX = 2 * KIB
 """nginx and HAProxy never refer to the table, and send the same strings again and again. So many stay decoded."""
 
-SKIPPED_STRING_BYTES_MIN = 4 * TABLE_BYTES_MAX
-"""A string of this length exceeds the table, because no Huffman code takes four bytes."""
+SKIPPED_FIELD_BYTES_MIN = 4 * TABLE_BYTES_MAX
+"""A field of this length exceeds the table even when it is decoded, because no Huffman code takes four bytes."""
 SKIPPED_STRING = b"\x7f\x81\x1f" + bytes(TABLE_BYTES_MAX)
 """Stands in for a string that is too long to keep. It has the same effect on the table: its entry empties it."""
 
@@ -112,14 +112,15 @@ class HeaderDecoder:
             self._fields += fields
 
     def _keep_cut_field(self, data: bytes, start: int, cut: CutField) -> None:
-        string_bytes_max = max(self._header_bytes_max, SKIPPED_STRING_BYTES_MIN) + len(SKIPPED_STRING)
-        if cut.string_start is not None and cut.end - cut.string_start > string_bytes_max:
+        """Keep the field that begins at `start`, or skip its cut string if the field alone exceeds the limit."""
+        field_bytes = cut.end - start
+        if cut.string_start is not None and field_bytes > max(self._header_bytes_max, SKIPPED_FIELD_BYTES_MIN):
             self._cut_field += data[start : cut.string_start] + SKIPPED_STRING
             self._skipped_bytes = cut.end - len(data)
-            self._fields_bytes += cut.end - cut.string_start
+            self._fields_bytes += field_bytes
         else:
             self._cut_field += data[start:]
-            self._cut_field_bytes_min = cut.end - start
+            self._cut_field_bytes_min = field_bytes
 
     def end_fragments(self) -> Fields | None:
         """Return the fields of the fragments, or None if they exceed the limit."""

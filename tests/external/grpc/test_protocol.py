@@ -40,11 +40,34 @@ H2SPEC_FAILURES = {
     "closed: Sends a HEADERS frame",
     # libnghttp2 can't tell such a stream from a closed one, and discards it too.
     "Sends stream identifier that is numerically smaller than previous",
-    # RFC 9113 has deprecated PRIORITY frames, and libnghttp2 ignores them.
+    # RFC 9113 has deprecated priorities, and the server ignores them.
+    "Sends HEADERS frame that depend on itself",
     "Sends PRIORITY frame that depend on itself",
     "Sends a PRIORITY frame with 0x0 stream identifier",
     # libnghttp2 closes the connection instead of the stream, as RFC 9113, section 5.4.1, allows.
     "Sends multiple WINDOW_UPDATE frames increasing the flow control window to above 2^31-1 on a stream",
+    # The server answers a request with such headers, because proxies count a reset as a failure of the node.
+    (
+        "Sends a HEADERS frame that contains a pseudo-header field that appears in a header block after a regular "
+        "header field"
+    ),
+    "Sends a HEADERS frame that contains a unknown pseudo-header field",
+    'Sends a HEADERS frame that contains the TE header field with any value other than "trailers"',
+    "Sends a HEADERS frame that contains the connection-specific header field",
+    "Sends a HEADERS frame that contains the header field name in uppercase letters",
+    "Sends a HEADERS frame that contains the pseudo-header field defined for response",
+    'Sends a HEADERS frame that omits ":method" pseudo-header field',
+    'Sends a HEADERS frame that omits ":path" pseudo-header field',
+    'Sends a HEADERS frame that omits ":scheme" pseudo-header field',
+    'Sends a HEADERS frame with duplicated ":method" pseudo-header field',
+    'Sends a HEADERS frame with duplicated ":path" pseudo-header field',
+    'Sends a HEADERS frame with duplicated ":scheme" pseudo-header field',
+    'Sends a HEADERS frame with empty ":path" pseudo-header field',
+    'Sends a HEADERS frame with the "content-length" header field which does not equal the DATA frame payload length',
+    (
+        'Sends a HEADERS frame with the "content-length" header field which does not equal the sum of the multiple '
+        "DATA frames payload length"
+    ),
 }
 """h2spec tests RFC 7540, which RFC 9113 has replaced."""
 

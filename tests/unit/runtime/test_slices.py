@@ -36,6 +36,7 @@ MAY_FINISH = {
     "node/reading/queries.py: projected": "passes the work on",
     "node/runtime/eager_task.py: ": "runs coroutines",
     "node/peers/raft_websocket.py: ": "runs a coroutine of aiohttp",
+    "node/server/http2/header_frames.py: _continue_block": "reads one piece of a connection's input",
     "node/upgrade/": "runs while the node is stopped",
 }
 

@@ -65,6 +65,7 @@ def test_the_tables_are_those_of_the_specification():
     assert STATIC_TABLE[1:] == HeaderTable.STATIC_TABLE
 
 
+@pytest.mark.long
 @given(
     blocks=st.lists(
         st.tuples(
