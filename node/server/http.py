@@ -36,7 +36,8 @@ from .rest.call import http_caller
 Endpoint: TypeAlias = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 HEALTH_PREFIX = "/health/"
-
+HEALTH_METHODS = ("GET", "HEAD", "OPTIONS")
+"""Most load balancers check with GET by default, but Azure Front Door uses HEAD, and HAProxy OPTIONS."""
 
 CHALLENGE = {"WWW-Authenticate": "Bearer"}
 
@@ -78,13 +79,18 @@ def application(
         observe_own_ip=checks.addresses.observe_own,
     )
     app.add_routes([*gossip_routes, peer_route])
-    app.router.add_get(f"{HEALTH_PREFIX}live", live)
-    app.router.add_get(f"{HEALTH_PREFIX}ready", health_check("ready", node.reason_not_ready))
+    add_health_route(app, "live", live)
+    add_health_route(app, "ready", health_check("ready", node.reason_not_ready))
     caught_up = health_check("caught up", lambda: node.reason_not_caught_up() or others_waiting_for())
-    app.router.add_get(f"{HEALTH_PREFIX}caught-up", caught_up)
+    add_health_route(app, "caught-up", caught_up)
     page = MetricsPage([collector.collect, partial(collect_process, ProcessCollector(registry=None))], LoopClock())
     app.router.add_get(METRICS.name, metrics(page, access))
     return app
+
+
+def add_health_route(app: web.Application, name: str, check: Endpoint) -> None:
+    for method in HEALTH_METHODS:
+        app.router.add_route(method, f"{HEALTH_PREFIX}{name}", check)
 
 
 def log_refusals(refusal_log: GossipRefusalLog) -> Middleware:
