@@ -28,9 +28,11 @@ from ..runtime.garbage_collector import freeze_existing_objects
 from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.grpc.standard_services import add_standard_services
 from ..server.http import ClusterChecks
+from ..server.http2.server import Http2Server
 from ..server.listeners import bind
 from ..shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
 from ..storage.checksums import Damaged
+from .connection_renewal import renew_connections
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
 from .owner_token import check_is_only_node
@@ -188,6 +190,8 @@ async def run_once(
         servers = await start_servers(node, opened.engine, checks, config, ports, stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
+        if isinstance(server, Http2Server):  # grpc.aio can end a connection only by its age
+            node.supervisor.spawn("connection renewal", renew_connections(node, server, BootClock()))
         if first_users is not None:
             warn = event_log(get_logger("node").warning)
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))

@@ -34,5 +34,12 @@ class Http2Config:
     """The time in which a client must read the end of a response."""
     age_s: float = inf
     """After this time, give or take a tenth, a client is asked to reconnect. Its running calls continue."""
+
     ping_after_s: float = inf
+    """A connection is pinged after this long without input. That also keeps firewalls from dropping it."""
     ping_timeout_s: float = 20.0
+    """The time in which another node must answer a ping."""
+    busy_ping_timeout_s: float = 50.0
+    """The same for a client with open calls or buffered data, which hold memory. A debugger may have paused it."""
+    idle_ping_timeout_s: float = 600.0
+    """The same for any other client. It costs little, and would lose its next call if it is only paused."""
