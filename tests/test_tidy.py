@@ -446,8 +446,13 @@ INTERNALS = {
     "node/storage/sqlite/connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
-EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py", "node/server/http_connections.py"}
-"""The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the third."""
+EXTENDS_ASYNCIO = {
+    "node/runtime/eager_task.py",
+    "node/runtime/event_loop.py",
+    "node/server/http_connections.py",
+    "node/server/tls_connections.py",
+}
+"""The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the others."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",

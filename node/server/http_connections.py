@@ -12,7 +12,7 @@ from asyncio import sslproto
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
-from typing import Any, TypeAlias, cast
+from typing import TypeAlias, cast
 from weakref import WeakSet
 
 from aiohttp import web
@@ -29,6 +29,7 @@ from .direct.server import DirectServer
 from .rest.api import is_rest
 from .rest.browsers import PROTECTIVE_HEADERS
 from .rest.problems import malformed, problem_response
+from .tls_connections import HandshakeLog, ServerTls
 
 HttpHandler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
@@ -202,8 +203,8 @@ class UndecidedConnection(asyncio.Protocol):
         self._undecided.discard(self._transport)
 
 
-class BackpressureTls(sslproto.SSLProtocol):
-    """asyncio's TLS, which also pauses its writer for what waits in the buffer of the TCP transport.
+class BackpressureTls(ServerTls):
+    """TLS that also pauses its writer for what waits in the buffer of the TCP transport.
 
     asyncio passes all of a write on to that buffer, and then reports it as sent. So each connection could keep one
     large response that neither counts as unread nor starts the timer for UNREAD_S_MAX.
@@ -247,6 +248,7 @@ async def serving_http(
         unchecked = UncheckedBytes((memory or MemoryBudget()).unfinished_http_bytes)
         undecided: set[asyncio.Transport] = set()
         with_tls: WeakSet[BackpressureTls] = WeakSet()
+        handshake_log = HandshakeLog("http")
 
         @stack.push_async_callback
         async def abort_undecided() -> None:
@@ -274,10 +276,9 @@ async def serving_http(
                 protocol = UndecidedConnection(server=server, direct=direct, unchecked=unchecked, undecided=undecided)
             if context is None:
                 return protocol
-            loop = asyncio.get_running_loop()
-            timeout_s: Any = HANDSHAKE_S_MAX
-            no_waiter: Any = None
-            tls = BackpressureTls(loop, protocol, context, no_waiter, server_side=True, ssl_handshake_timeout=timeout_s)
+            tls = BackpressureTls(
+                protocol=protocol, context=context, log=handshake_log, handshake_s_max=HANDSHAKE_S_MAX
+            )
             with_tls.add(tls)
             return tls
 

@@ -28,6 +28,7 @@ from ..admission.unchecked_bytes import UncheckedBytes
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
 from ..methods import Method
+from ..tls_connections import HandshakeLog
 
 PIECE_BYTES = 64 * KIB
 """A large response is passed to the transport in pieces, so that the transport holds little that is not counted."""
@@ -94,6 +95,7 @@ class DirectService:
     hello: Callable[[], NodeHello]
     header_bytes_max: int
     needs_certificate: bool
+    handshake_log: HandshakeLog
 
 
 class DirectConnection(asyncio.Protocol):
@@ -140,6 +142,7 @@ class DirectConnection(asyncio.Protocol):
         address, subject = peer_address(peer[0], peer[1]), Subject.find(uris_in(certificate))
         self._caller = Caller((), lambda: address, lambda: subject, self._transport.is_closing)
         if self._service.needs_certificate and not certificate:  # the HTTP port accepts them, for health checks
+            self._service.handshake_log.failed(peer[0], "a direct connection needs a client certificate")
             self.abort()
         else:
             self._transport.write(frames.encode_hello(self._hello))

@@ -9,6 +9,7 @@ from ....api.limits import Limits
 from ...memory_budget import MemoryBudget
 from ..admission.unchecked_bytes import UncheckedBytes
 from ..dispatcher import Dispatcher
+from ..tls_connections import HandshakeLog
 from .connection import DirectConnection, DirectService
 
 CHECK_INTERVAL_S = 5.0
@@ -38,6 +39,7 @@ class DirectServer:
             hello=lambda: NodeHello(*identity(), names, body_bytes_max, limits.requests_waiting_max),
             header_bytes_max=limits.metadata_bytes_max,
             needs_certificate=needs_certificate,
+            handshake_log=HandshakeLog("http"),
         )
         self._counters = dispatcher.counters
         self._connections: dict[DirectConnection, None] = {}
