@@ -540,8 +540,9 @@ languages-test: installed languages-tools ## Run the Go, Node.js and Java exampl
 	$(PYTEST) --timeout=900 $(addprefix tests/external/languages/,test_languages.py test_attempts.py test_situations.py)
 
 .PHONY: grpc-test
-grpc-test: installed ## The gRPC server under h2spec, gRPC's interop cases, and floods against its memory budget (needs Go).
-	$(PYTEST) --timeout=900 tests/external/grpc/test_protocol.py tests/external/grpc/test_floods.py
+grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop cases, grpclib, nginx, HAProxy and floods.
+	$(PYTEST) --timeout=900 tests/external/grpc/test_protocol.py tests/external/grpc/test_floods.py \
+		tests/external/grpc/test_grpclib.py tests/external/grpc/test_proxies.py
 
 .PHONY: monitoring-test
 monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about seven minutes.
@@ -554,6 +555,10 @@ install_missing = @missing=$$(for pair in $(1); do \
 	if [ -n "$$missing" ]; then \
 		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
 		$$run apt-get update -qq && $$run env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; fi
+
+.PHONY: grpc-tools
+grpc-tools: ## Install what make grpc-test needs (Debian): Go, HAProxy, nginx.
+	$(call install_missing,go:golang-go haproxy:haproxy nginx:nginx-light)
 
 .PHONY: languages-tools
 languages-tools: ## Install what make languages-test needs (Debian): Go, npm, a JDK, Maven, nginx, protoc.

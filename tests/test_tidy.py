@@ -210,7 +210,11 @@ IN_CORES = [
 ]
 IN_TESTS = [
     # In these, the length of an outage and the pace of a workload are part of the scenario.
-    Ban(r"\btime\.sleep\(", "poll for the condition", ("kubernetes/test_scaling.py", "monitoring/test_monitoring.py")),
+    Ban(
+        r"\btime\.sleep\(",
+        "poll for the condition",
+        ("grpc/test_grpclib.py", "kubernetes/test_scaling.py", "monitoring/test_monitoring.py"),
+    ),
     Ban(r"\basyncio\.sleep\((?!0\))", "poll for the condition", ("grpc/test_floods.py",)),
     # That file checks that the mocks in the tests of released programs still work.
     Ban(r"\bunittest\b", "a fake from beside the Protocol", unless=("tests/surface/test_deprecated.py",)),

@@ -14,9 +14,9 @@ from threading import Event
 
 import grpc
 import pytest
-from external.languages.nginx import nginx
 from external.languages.remote import OK, RemoteClient, remote_client
 from support.ports import free_ports
+from support.proxies import nginx
 from support.stock_clients import GUIDE_CONFIG, WITH_IDS, StockClient
 
 from ringhold.api.errors import Code

@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from external.languages.nginx import nginx
+from support.proxies import nginx
 from support.stock_clients import ROUND_ROBIN, Situations, StockClient, situations, summarize
 
 LANGUAGES = ("Go", "Node.js", "Java")
