@@ -25,7 +25,7 @@ from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.ring.access import AccessRules, Token, User
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = pytest.mark.timeout(900)  # grpcio delays its refusals by up to a second
 
 CALLS_PER_SEED = 20
 LIMITS = Limits(metadata_bytes_max=16 * KIB)
