@@ -49,7 +49,7 @@ def explained(error: NameError, model: type) -> NameError:
 def undefined_names(model: type, seen: set[type]) -> Iterator[UndefinedName]:
     """Examines a class and those in its fields. pydantic finds names in other ways, and explains its own failures."""
     seen.add(model)
-    for owner in () if is_pydantic(model) else model.__mro__:
+    for owner in () if is_pydantic(model) else inspect.getmro(model):
         for attribute, annotation in own_annotations(owner).items():
             try:
                 parts = annotation_parts(evaluated(annotation, owner))
@@ -78,7 +78,8 @@ def evaluated(annotation: Any, owner: type) -> Any:
 
 
 def _is_overridden(model: type, owner: type, attribute: str) -> bool:
-    return any(attribute in own_annotations(each) for each in model.__mro__[: model.__mro__.index(owner)])
+    classes = inspect.getmro(model)
+    return any(attribute in own_annotations(each) for each in classes[: classes.index(owner)])
 
 
 def names_for_type_checkers(owner: Any) -> set[str]:

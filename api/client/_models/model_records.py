@@ -109,13 +109,13 @@ class LoadedRecord:
 
     @cached_property
     def _old(self) -> WrittenPart:
-        old = WrittenPart(self._before, self.value)
+        old = WrittenPart(document=self._before, value=self.value)
         SourceDocument(self._original, self._load).trace(self._stored, old)
         return old
 
     def _traced(self, value: Any) -> WrittenPart:
         """Returns the parts of a new object, each with the loaded part that it continues."""
-        new = WrittenPart(parsed(self._dump(value)), value)
+        new = WrittenPart(document=parsed(self._dump(value)), value=value)
         if self._meant is None:
             OriginFinder(old=self._old, loaded=snapshot_of(self.value), given=self._given).find(new)
             for part in (new, *new.containers()) if self._keeps_all_skipped else ():

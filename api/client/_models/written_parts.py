@@ -51,7 +51,7 @@ class WrittenPart:
     """Whether the application has emptied or replaced this array."""
 
     def __init__(
-        self, document: Any, value: Any, parent: "WrittenPart | None" = None, field: ModelField | None = None
+        self, *, document: Any, value: Any, parent: "WrittenPart | None" = None, field: ModelField | None = None
     ) -> None:
         self.document = document
         self.parent = parent
@@ -94,18 +94,21 @@ class WrittenPart:
         """The members of an object by their names, or the elements of an array by their positions."""
         if isinstance(self.document, list):
             elements = self._elements()
-            return {at: WrittenPart(each, elements.get(at), self) for at, each in enumerate(self.document)}
+            return {at: self._part(each, elements.get(at)) for at, each in enumerate(self.document)}
         if not self.is_container:
             return {}
         if not is_model(type(self.value)):
             items = self._items()
-            return {name: WrittenPart(each, items.get(name), self) for name, each in self.document.items()}
+            return {name: self._part(each, items.get(name)) for name, each in self.document.items()}
         values, parts = fields_of(self.value), {}
         for name, each in self.document.items():
             field = self.fields.get(name)
-            parts[name] = WrittenPart(each, values[field.name] if field else None, self, field)
+            parts[name] = self._part(each, values[field.name] if field else None, field)
             parts[name].path += (name,)
         return parts
+
+    def _part(self, document: Any, value: Any, field: ModelField | None = None) -> "WrittenPart":
+        return WrittenPart(document=document, value=value, parent=self, field=field)
 
     def containers(self) -> Iterator["WrittenPart"]:
         """The objects and arrays below this part, at any depth."""
