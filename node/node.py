@@ -26,6 +26,7 @@ from .admin.cluster_health import missing_nodes, planned_copies
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.quota_commands import QuotaCommands
 from .admin.quota_sums import QuotaSums
+from .admin.stop_guard import StopGuard
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
 from .datadir.directory import format_of_level
@@ -267,6 +268,12 @@ class RunningNode:
         self.administration = Administration(
             context=context, members=members, router=router, rebalancing=rebalancing, describe=self.describe
         )
+        self.stop_guard = StopGuard(
+            context=context,
+            replica_set=replication.replica_set,
+            descriptions=self.administration.descriptions,
+            member=self.membership.gossip.member,
+        )
         self.quota_sums = QuotaSums(context=context, replication=replication, router=router)
         self.quotas = QuotaCommands(
             context=context,
@@ -482,6 +489,7 @@ class RunningNode:
             led.voters_behind.update(self._catching_up.voters_behind(led.group))
         described.has_outdated_rules = self.is_ready and not self.topology_contact.are_rules_current()
         described.clock_skew_s = self._clock_skew.skew_s()
+        described.stop_phase = self.stop_guard.phase()
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()

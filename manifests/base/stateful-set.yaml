@@ -1,7 +1,7 @@
 # The nodes. All pods have the same --seeds and --bootstrap-expect: the pod at the first seed forms the cluster, once,
 # when all three pods are up (docs/operate/kubernetes.md). To scale later, change only `replicas`, not these flags.
 # --on-sigterm=kubernetes: when a pod is stopped, it reads `replicas`. If the StatefulSet was scaled down, the pod
-# first moves its data to the other nodes.
+# first moves its data to the other nodes. Otherwise it serves while its stop would cost a quorum, for up to 10 minutes.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -29,7 +29,7 @@ spec:
       serviceAccountName: ringhold
       automountServiceAccountToken: true # for the permissions in service-account.yaml
       enableServiceLinks: false # nodes find each other by DNS and ignore variables such as RINGHOLD_PORT
-      # A restart takes seconds. A pod that is scaled away needs time to copy its data to the other nodes: allow 1 s for
+      # Most restarts take seconds. A pod that is scaled away must copy its data to the other nodes: allow 1 s for
       # every 2 MiB of all leaving volumes together (a busy SQLite node is little faster), plus 30 minutes.
       terminationGracePeriodSeconds: 86400
       securityContext:

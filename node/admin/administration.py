@@ -30,7 +30,9 @@ class Administration:
         self.access_commands = AccessCommands(
             topology_changes=changes, topology=lambda: store.topology, router=router, members=members, clock=clock
         )
-        descriptions = DescriptionCollector(describe=describe, router=router, timeout_factor=settings.timeout_factor)
+        self.descriptions = descriptions = DescriptionCollector(
+            describe=describe, router=router, timeout_factor=settings.timeout_factor
+        )
         self.status = ClusterStatusCollector(
             node_id=settings.node.id,
             topology_store=store,

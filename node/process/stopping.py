@@ -72,6 +72,7 @@ def make_shutdown(
         signals=signals,
         policy=stop_policy(config, clock),
         decommission=node.rebalancing.decommission,
+        guard=node.stop_guard,
         clock=clock,
         supervisor=node.supervisor,
         warn=event_log(logger.warning),
@@ -80,9 +81,9 @@ def make_shutdown(
 
 
 def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
-    """Decides whether SIGTERM means a restart or a decommission."""
+    """Decides whether SIGTERM means a restart, a wait for the quorums, or a decommission."""
     if config.on_sigterm != "kubernetes":
-        return FixedPolicy(StopAction.DECOMMISSION if config.on_sigterm == "leave" else StopAction.RESTART)
+        return FixedPolicy(StopAction(config.on_sigterm))
     name = parse_pod_name(config.name or "")
     assert name is not None, "NodeConfig checks this"
     return KubernetesPolicy(name[1], stateful_set_api(config, clock))

@@ -161,7 +161,7 @@ class MachineSupervisor:
     @property
     def _may_leave(self) -> bool:
         """Whether the stop may be a decommission. A process that missed it would stay behind as a dead member."""
-        return self._machine.on_sigterm != "restart" and not self._signals.immediate.is_set()
+        return self._machine.on_sigterm in ("leave", "kubernetes") and not self._signals.immediate.is_set()
 
     async def _keep_running(self, child: SupervisedProcess) -> None:
         """Run one process, and restart it with backoff, until it stops on request or the cluster removes its node.

@@ -19,6 +19,8 @@ class StopAction(Enum):
     """The replicas move to other nodes, then the node is removed from the cluster."""
     RESTART = "restart"
     """The node transfers its leaderships and stops. It remains a member."""
+    WAIT = "wait"
+    """The node serves while a group needs it for a quorum, within a bound. Then it does the same as for RESTART."""
     STOP = "stop"
     """The whole cluster stops and keeps its data. The node does the same as for RESTART."""
 
@@ -27,7 +29,7 @@ class StopActionUnknown(Exception):
     """The policy has no answer; the message says why. The node must not leave the cluster in this case."""
 
     is_outage = False
-    """Whether there will be an answer later, because the API server is only away."""
+    """Whether there may be an answer later, because the API server could not be reached."""
 
 
 class MalformedAnswer(StopActionUnknown):
@@ -51,14 +53,14 @@ def decide_stop_action(ordinal: int, stateful_set: StatefulSet) -> StopAction:
     >>> decide_stop_action(3, StatefulSet(replicas=3))
     <StopAction.DECOMMISSION: 'leave'>
     >>> decide_stop_action(2, StatefulSet(replicas=3))
-    <StopAction.RESTART: 'restart'>
+    <StopAction.WAIT: 'wait'>
     >>> decide_stop_action(3, StatefulSet(replicas=0))
     <StopAction.STOP: 'stop'>
     """
     if stateful_set.replicas == 0 or stateful_set.is_deleted:
         return StopAction.STOP
     if stateful_set.start <= ordinal < stateful_set.start + stateful_set.replicas:
-        return StopAction.RESTART
+        return StopAction.WAIT
     return StopAction.DECOMMISSION
 
 

@@ -1,4 +1,4 @@
-"""Stops a node, either for a restart or after a decommission.
+"""Stops a node: at once, when no quorum needs it any more, or after a decommission.
 
 `StopPolicy` decides what a SIGTERM means. The cluster carries out the decommission: if this node is killed meanwhile,
 the other nodes complete it. See docs/operate/scale.md, "Stop and restart nodes".
@@ -18,11 +18,25 @@ from ..runtime.supervisor import Supervisor
 from .policy import StopAction, StopActionUnknown
 
 POLICY_CHECK_INTERVAL_S = 5.0
-"""How often a node that is being decommissioned asks its policy again. A lower value loads the API server more."""
+"""How often a node that waits or is being decommissioned asks its policy again. Lower: more load on the API server."""
 
 POLICY_RETRY_S = 1.0
 REFUSALS_AFTER_OUTAGE_S = 30.0
 """An API server that has just started refuses requests until it has read accounts and roles."""
+
+OUTAGE_S_MAX = 180.0
+"""How long a node waits for the API server. Lower: a pod that was scaled away during an outage stays a member, and must
+be scaled away again. Higher: each pod of a rollout takes longer if a network policy blocks the API server."""
+
+
+class QuorumGuard(Protocol):
+    """Finds out whether groups would lose their quorum without this node. See node/admin/stop_guard.py."""
+
+    async def wait_until_safe(self) -> None:
+        """Return once no group needs this node, or after a bound. Unless this is cancelled, the node must then stop."""
+
+    async def announce_stop(self) -> None:
+        """Tell the other nodes not to count on this one, and warn if that costs a quorum. Waits for no missing node."""
 
 
 class SelfDecommission(Protocol):
@@ -101,6 +115,7 @@ class Shutdown:
     signals: StopSignals
     policy: StopPolicy
     decommission: SelfDecommission
+    guard: QuorumGuard
     clock: Clock
     supervisor: Supervisor
     warn: EventLog
@@ -119,36 +134,77 @@ class Shutdown:
 
     async def _stop_immediately(self) -> None:
         await self.signals.immediate.wait()
+        await self.guard.announce_stop()
         self.publish(StopForced())
 
     async def _stop_gracefully(self) -> None:
         await self.signals.graceful.wait()
         action = await self._ask_policy()
-        while action is StopAction.DECOMMISSION and self.decommission.is_member:
-            action = await self._decommission_until_cancelled()
-            if action is StopAction.RESTART:
-                action = await self._recommission()
+        while action is StopAction.WAIT or (action is StopAction.DECOMMISSION and self.decommission.is_member):
+            if action is StopAction.WAIT:
+                action = await self._wait_for_quorums()
+            else:
+                action = await self._decommission_until_cancelled()
+                if action is StopAction.WAIT:
+                    action = await self._recommission()
+        await self.guard.announce_stop()
         self.publish(StopDecided(action))
 
     async def _ask_policy(self) -> StopAction:
         """Ask what the stop means. Without an answer the node only restarts, because a decommission gives up its data.
 
-        During an outage of the API server, the node serves and asks again until it is killed. That loses nothing: no
-        pod can replace this one before the API server is back, and a kill costs no more than a failover.
+        While the API server can't be reached, the node serves and asks again, for up to OUTAGE_S_MAX: the cause may be
+        a network policy, which does not pass. A refusal is what the pods of a deleted StatefulSet get, so the node does
+        not wait for quorums after one.
         """
+        give_up_at = self.clock.now() + OUTAGE_S_MAX
         outage_at = -inf  # when the API server was last found away
         while True:
             try:
                 return await self.policy.stop_action()
             except StopActionUnknown as unknown:
                 if unknown.is_outage and self.decommission.is_member:
+                    if self.clock.now() >= give_up_at:
+                        return self._assume(StopAction.WAIT, unknown)
                     if outage_at == -inf:
-                        self.warn("stop_action_awaited", reason=str(unknown))
+                        self.warn("stop_action_awaited", reason=str(unknown), wait_s_max=OUTAGE_S_MAX)
                     outage_at = self.clock.now()
                 elif self.clock.now() - outage_at > REFUSALS_AFTER_OUTAGE_S:
-                    self.warn("stop_action_unknown", reason=str(unknown), action=StopAction.RESTART.value)
-                    return StopAction.RESTART
+                    return self._assume(StopAction.RESTART, unknown)
             await self.clock.sleep(POLICY_RETRY_S)
+
+    def _assume(self, action: StopAction, unknown: StopActionUnknown) -> StopAction:
+        self.warn("stop_action_unknown", reason=str(unknown), action=action.value)
+        return action
+
+    async def _wait_for_quorums(self) -> StopAction:
+        """Return RESTART once the guard lets this node go, or the policy's new answer if that comes first."""
+        action, ended = StopAction.WAIT, asyncio.Event()
+
+        async def wait_until_safe() -> None:
+            nonlocal action
+            await self.guard.wait_until_safe()
+            action = StopAction.RESTART  # even if the policy has just changed: the other nodes have been told
+            ended.set()
+
+        async def follow_policy() -> None:
+            nonlocal action
+            while not ended.is_set():
+                await self.clock.sleep(POLICY_CHECK_INTERVAL_S)
+                answer = await self._ask_policy()
+                if answer is not StopAction.WAIT and not ended.is_set():
+                    action = answer
+                    ended.set()
+
+        spawn = self.supervisor.spawn
+        tasks = (spawn("wait_for_quorums", wait_until_safe()), spawn("follow_stop_policy", follow_policy()))
+        try:
+            await ended.wait()
+            return action
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)  # the supervisor reports exceptions
 
     async def _recommission(self) -> StopAction:
         """Cancel the decommission, then ask the policy again, because its answer may have changed meanwhile."""

@@ -179,6 +179,24 @@ def test_a_second_signal_ends_the_decommission(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
+def test_the_processes_of_a_machine_wait_and_stop_together(tmp_path: Path) -> None:
+    """With `--on-sigterm wait`, they serve while another machine is down, and stop when it is back."""
+    a, b, c = nodes = machines(tmp_path, "abc", 2, "--on-sigterm", "wait")
+    with running_nodes(nodes), Client(a.grpc) as client:
+        wait_for_members(client, ["a", "a~2", "b", "b~2", "c", "c~2"])
+        c.kill()
+        b.signal(signal.SIGTERM)
+        wait_until(lambda: b.output.count("stop_waits_for_quorum") >= 2, "both processes wait")
+        for number in range(20):
+            client.set(f"key-{number}", "value")
+        assert "node_stopping" not in b.output
+        c.start()
+        assert b.wait(PROGRESS_TIMEOUT_S) == 0
+        assert "stop_costs_quorum" not in b.output
+        assert len(list(client.scan())) == 20
+
+
+@pytest.mark.exhaustive
 def test_recovery_takes_all_processes_of_a_directory(tmp_path: Path) -> None:
     """One machine of three survives, and its processes together have every partition."""
     a, _, _ = nodes = machines(tmp_path, "abc", 2)

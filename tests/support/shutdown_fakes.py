@@ -1,4 +1,4 @@
-"""Fakes for tests of the shutdown: the cluster's part in a decommission, and the policy."""
+"""Fakes for tests of the shutdown: the cluster's part in a decommission, the guard of the quorums, and the policy."""
 
 import asyncio
 from dataclasses import dataclass, field
@@ -39,6 +39,28 @@ class FakeDecommission:
 
     async def wait_until_removed(self) -> None:
         await self.removed.wait()
+
+
+@dataclass
+class FakeGuard:
+    """Lets the node go while `is_safe` is set, as it is at first."""
+
+    is_safe: asyncio.Event = field(default_factory=asyncio.Event)
+    is_waiting: bool = False
+    is_announced: bool = False
+
+    def __post_init__(self) -> None:
+        self.is_safe.set()
+
+    async def wait_until_safe(self) -> None:
+        self.is_waiting = True
+        try:
+            await self.is_safe.wait()
+        finally:
+            self.is_waiting = False
+
+    async def announce_stop(self) -> None:
+        self.is_announced = True
 
 
 @dataclass

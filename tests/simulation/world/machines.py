@@ -151,6 +151,7 @@ class Machine:
     """Called when the node stops because of an injected disk failure; None if none was injected."""
     on_identity_conflict: Callable[[IdentityConflict], None] | None = None
     """Called when the node stops because another process has its identity; None if that can't happen."""
+    on_warning: Callable[[str, dict[str, object]], None] = lambda event, figures: None
     is_damaged: bool = False
     """Whether the disk was damaged in a way that a working disk never shows."""
     restored_backup: Backup | None = None
@@ -447,6 +448,7 @@ class Machine:
 
     def _warn(self, event: str, /, **figures: object) -> None:
         self._log(event, **figures)
+        self.on_warning(event, figures)
         if event == "gossip_message_failed":  # the node survives it, but it is a bug
             self.environment.on_failure(self, "gossip", RuntimeError(f"{figures['reason']}"))
 

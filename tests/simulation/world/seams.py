@@ -16,6 +16,8 @@ from ringhold.api._internal.wire.merge import merge_page
 from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.client._core.read_sets import ReadSet
 from ringhold.api.client._core.routing import Routing
+from ringhold.node.admin.stop_cost import Peer
+from ringhold.node.admin.stop_guard import StopGuard
 from ringhold.node.backups import pages
 from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
@@ -330,6 +332,8 @@ SNAPSHOT_SOURCE_NEXT_CHUNK = method(SnapshotSource._next_chunk)
 SNAPSHOT_SOURCE_RESUME = method(SnapshotSource._resume)
 SPREAD_MAY_CHANGE_ALONE = method(Spread._may_change_alone)
 STEPS_NEXT_STEP = used_by(steps, steps.next_step)
+STOP_GUARD_PHASE = method(StopGuard.phase)
+STOP_PEER_IS_WORKING = method(Peer.is_working)
 SUPPORT_FOR_WITHDRAW = method(SupportFor.withdraw)
 SUPPORT_RECEIVE_HEARTBEAT = method(Support.receive_heartbeat)
 SUPPORT_SUPPORT_FROM_UNTIL = method(Support.support_from_until)

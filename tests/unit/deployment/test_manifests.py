@@ -193,7 +193,7 @@ def test_desired_pods_restart() -> None:
     """With the manifests as they are, no pod leaves the cluster on SIGTERM, and no volume is deleted."""
     spec = resource("StatefulSet")["spec"]
     wanted = StatefulSet(spec["replicas"], spec.get("ordinals", {}).get("start", 0))
-    assert {decide_stop_action(ordinal, wanted) for ordinal in range(3)} == {StopAction.RESTART}
+    assert {decide_stop_action(ordinal, wanted) for ordinal in range(3)} == {StopAction.WAIT}
     assert spec["persistentVolumeClaimRetentionPolicy"] == {"whenScaled": "Retain", "whenDeleted": "Retain"}
 
 

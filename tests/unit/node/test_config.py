@@ -162,7 +162,7 @@ def test_the_kubernetes_api_is_found_in_the_environment(tmp_path: Path, monkeypa
             "--advertise-http: b can't reach 127.0.0.1:1: set --advertise-http and --advertise-grpc",
         ),
         ({"grpc": "0.0.0.0:1"}, "--advertise-grpc: others can't connect to 0.0.0.0:1: set --advertise-grpc to an"),
-        ({"on_sigterm": "run"}, "--on-sigterm: must be restart, leave or kubernetes, not 'run'"),
+        ({"on_sigterm": "run"}, "--on-sigterm: must be restart, wait, leave or kubernetes, not 'run'"),
         ({"on_sigterm": "kubernetes"}, "--on-sigterm: with kubernetes, --name must be the name of the pod, NAME-"),
         (
             {"on_sigterm": "kubernetes", "name": "r-0"},

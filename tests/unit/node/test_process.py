@@ -30,9 +30,10 @@ def test_the_successor_of_a_decommissioned_node_creates_no_cluster() -> None:
 
 
 async def test_on_sigterm_selects_the_stop_policy() -> None:
-    """`restart` and `leave` are fixed. `kubernetes` asks the StatefulSet of the pod."""
+    """`restart`, `wait` and `leave` are fixed. `kubernetes` asks the StatefulSet of the pod."""
     for config, ending in (
         (NodeConfig(data_dir=Path("d")), StopAction.RESTART),
+        (NodeConfig(data_dir=Path("d"), on_sigterm="wait"), StopAction.WAIT),
         (NodeConfig(data_dir=Path("d"), on_sigterm="leave"), StopAction.DECOMMISSION),
     ):
         assert await stop_policy(config, BootClock()).stop_action() is ending

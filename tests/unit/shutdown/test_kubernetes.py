@@ -65,7 +65,7 @@ async def test_the_policy_follows_the_number_of_pods(fake: FakeKubernetes) -> No
     policy = KubernetesPolicy(3, api_of(fake))
     assert await policy.stop_action() is StopAction.DECOMMISSION
     fake.scale(4)
-    assert await policy.stop_action() is StopAction.RESTART
+    assert await policy.stop_action() is StopAction.WAIT
     fake.scale(0)
     assert await policy.stop_action() is StopAction.STOP
 

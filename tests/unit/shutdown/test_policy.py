@@ -18,16 +18,16 @@ from ringhold.node.shutdown.policy import (
 def test_only_a_pod_outside_of_its_stateful_set_is_decommissioned() -> None:
     """A StatefulSet that is scaled to 0 or deleted stops its pods, and none of them leaves."""
     expected = {
-        (0, StatefulSet(3)): StopAction.RESTART,
-        (2, StatefulSet(3)): StopAction.RESTART,
+        (0, StatefulSet(3)): StopAction.WAIT,
+        (2, StatefulSet(3)): StopAction.WAIT,
         (3, StatefulSet(3)): StopAction.DECOMMISSION,
         (6, StatefulSet(3)): StopAction.DECOMMISSION,
-        (0, StatefulSet(1)): StopAction.RESTART,
+        (0, StatefulSet(1)): StopAction.WAIT,
         (1, StatefulSet(1)): StopAction.DECOMMISSION,
         (0, StatefulSet(0)): StopAction.STOP,
         (5, StatefulSet(0)): StopAction.STOP,
-        (5, StatefulSet(3, start=5)): StopAction.RESTART,
-        (7, StatefulSet(3, start=5)): StopAction.RESTART,
+        (5, StatefulSet(3, start=5)): StopAction.WAIT,
+        (7, StatefulSet(3, start=5)): StopAction.WAIT,
         (8, StatefulSet(3, start=5)): StopAction.DECOMMISSION,
         (4, StatefulSet(3, start=5)): StopAction.DECOMMISSION,
         (8, StatefulSet(0, start=5)): StopAction.STOP,

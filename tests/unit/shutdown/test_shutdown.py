@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import pytest
-from support.shutdown_fakes import FakeDecommission, FakePolicy
+from support.shutdown_fakes import FakeDecommission, FakeGuard, FakePolicy
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import ChangeRefused
@@ -13,6 +13,7 @@ from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.shutdown.policy import StopAction
 from ringhold.node.shutdown.shutdown import (
+    OUTAGE_S_MAX,
     POLICY_CHECK_INTERVAL_S,
     FixedPolicy,
     SelfRemoved,
@@ -34,6 +35,7 @@ class FakeNode:
 
     policy: StopPolicy
     decommission: FakeDecommission = field(default_factory=FakeDecommission)
+    guard: FakeGuard = field(default_factory=FakeGuard)
     signals: StopSignals = field(default_factory=StopSignals)
     stopped: asyncio.Event = field(default_factory=asyncio.Event)
     events: list[str | ShutdownEvent] = field(default_factory=list)
@@ -45,6 +47,7 @@ class FakeNode:
             signals=self.signals,
             policy=self.policy,
             decommission=self.decommission,
+            guard=self.guard,
             clock=LoopClock(),
             supervisor=self.supervisor,
             warn=lambda event, /, **_: self.events.append(event),
@@ -52,6 +55,7 @@ class FakeNode:
         ).start()
 
     def handle(self, event: ShutdownEvent) -> None:
+        assert self.guard.is_announced or event == SelfRemoved()
         self.events.append(event)
         self.stopped.set()
 
@@ -75,8 +79,9 @@ async def started(policy: StopPolicy, *, is_member: bool = True) -> FakeNode:
 @pytest.mark.parametrize("action", [StopAction.RESTART, StopAction.STOP, None])
 @virtual_time
 async def test_a_restart_keeps_the_node_a_member(action: StopAction | None) -> None:
-    """The same holds if the whole cluster stops, and if the policy has no answer."""
+    """The same holds if the whole cluster stops, and if the policy has no answer. None waits for a quorum."""
     node = await started(FakePolicy(action))
+    node.guard.is_safe.clear()
     await node.terminate()
     assert node.stopped.is_set()
     assert node.decommission.calls == []
@@ -85,14 +90,14 @@ async def test_a_restart_keeps_the_node_a_member(action: StopAction | None) -> N
     await node.end()
 
 
-@pytest.mark.parametrize("action", [StopAction.DECOMMISSION, StopAction.RESTART, None])
+@pytest.mark.parametrize("action", [StopAction.DECOMMISSION, StopAction.WAIT, None])
 @virtual_time
 async def test_a_node_serves_until_an_outage_of_its_policy_ends(action: StopAction | None) -> None:
     """Refusals right after the outage are no answer either. If they last, the node only restarts."""
     policy = FakePolicy(None, is_outage=True)
     node = await started(policy)
     await node.terminate()
-    await pass_time(600)
+    await pass_time(OUTAGE_S_MAX - 60)
     policy.is_outage = False
     await pass_time(10)
     assert node.events == ["stop_action_awaited"]
@@ -101,6 +106,46 @@ async def test_a_node_serves_until_an_outage_of_its_policy_ends(action: StopActi
     is_leaving = action is StopAction.DECOMMISSION
     assert node.decommission.calls == ["decommission"] * is_leaving
     assert node.events[-1] == ("node_decommissioning" if is_leaving else StopDecided(StopAction.RESTART))
+    await node.end()
+
+
+@virtual_time
+async def test_a_node_gives_up_on_a_policy_that_stays_out_of_reach() -> None:
+    """A network policy may block the API server for good. The node remains a member, and still keeps the quorums."""
+    node = await started(FakePolicy(None, is_outage=True))
+    node.guard.is_safe.clear()
+    await node.terminate()
+    await pass_time(OUTAGE_S_MAX + 2)
+    assert node.events == ["stop_action_awaited", "stop_action_unknown"]
+    await pass_time(AFTER_CHECK_S)
+    node.guard.is_safe.set()
+    await pass_time(0.1)
+    assert node.events[-1] == StopDecided(StopAction.RESTART)
+    assert node.decommission.calls == []
+    await node.end()
+
+
+@pytest.mark.parametrize(
+    ("action", "events"),
+    [
+        (StopAction.STOP, [StopDecided(StopAction.STOP)]),
+        (None, ["stop_action_unknown", StopDecided(StopAction.RESTART)]),
+        (StopAction.DECOMMISSION, ["node_decommissioning"]),
+    ],
+    ids=["scaled to zero", "deleted", "scaled down"],
+)
+@virtual_time
+async def test_another_answer_of_the_policy_ends_the_wait(action: StopAction | None, events: list) -> None:
+    """Until then the node serves for as long as its guard says."""
+    policy = FakePolicy(StopAction.WAIT)
+    node = await started(policy)
+    node.guard.is_safe.clear()
+    await node.terminate()
+    await pass_time(60)
+    assert (node.guard.is_waiting, node.events) == (True, [])
+    policy.action = action
+    await pass_time(AFTER_CHECK_S)
+    assert (node.guard.is_waiting, node.events) == (False, events)
     await node.end()
 
 
@@ -153,7 +198,7 @@ async def test_a_decommission_is_cancelled_if_the_set_grows_again(is_leaving: bo
     await node.terminate()
     if is_leaving:
         node.decommission.may_decommission.set()
-    policy.action = StopAction.RESTART
+    policy.action = StopAction.WAIT
     await pass_time(AFTER_CHECK_S)
     assert not node.stopped.is_set(), "the node must not stop before it is recommissioned"
     node.decommission.may_recommission.set()
@@ -170,7 +215,7 @@ async def test_the_policy_is_asked_again_after_a_recommission() -> None:
     policy = FakePolicy(StopAction.DECOMMISSION)
     node = await started(policy)
     await node.terminate()
-    policy.action = StopAction.RESTART
+    policy.action = StopAction.WAIT
     await pass_time(AFTER_CHECK_S)
     policy.action = StopAction.DECOMMISSION
     node.decommission.may_recommission.set()
@@ -189,7 +234,7 @@ async def test_a_removal_wins_against_a_recommission() -> None:
     policy = FakePolicy(StopAction.DECOMMISSION)
     node = await started(policy)
     await node.terminate()
-    policy.action = StopAction.RESTART
+    policy.action = StopAction.WAIT
     await pass_time(AFTER_CHECK_S)
     node.decommission.removed.set()
     await run_ready_tasks()
@@ -217,7 +262,7 @@ async def test_a_node_whose_recommission_is_refused_restarts() -> None:
     policy = FakePolicy(StopAction.DECOMMISSION)
     node = await started(policy)
     await node.terminate()
-    policy.action = StopAction.RESTART
+    policy.action = StopAction.WAIT
     node.decommission.refusal = refused("it has been removed")
     node.decommission.may_recommission.set()
     await pass_time(AFTER_CHECK_S)

@@ -1,0 +1,131 @@
+"""Works out which groups would lose their quorum if a machine stopped now, from the descriptions of all nodes.
+
+The processes of a machine stop together, so each of them judges the stop of all. A group *needs* the machine if it has
+a quorum now, but its working replicas (raft/standing.py) on the machines that stay do not form one. stop_guard.py
+collects the descriptions and acts on the result.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    STOP_PHASE_CHECKING,
+    STOP_PHASE_NONE,
+    STOP_PHASE_STOPPING,
+    DescribeReply,
+)
+from ...gossip.core.member import MemberState
+from ...ring.node import first_process_name
+from ...ring.topology import NodeState, Topology
+from ..raft.configuration import Configuration, ReplicaDescriptor, is_quorum
+from ..replication.leader_transfer import DISK_STALLED, DRAINING
+
+
+@dataclass(frozen=True, slots=True)
+class StopCost:
+    """What the stop of a machine would cost. The default is nothing."""
+
+    groups: tuple[int, ...] = ()
+    """The groups that need the machine."""
+    missing: tuple[str, ...] = ()
+    """The names of the nodes that those groups lack: they are down, stopping, behind or not connected."""
+    is_avoidable: bool = False
+    """Whether waiting can help. It can't if the groups always need the machine, as with one or two replicas."""
+    is_contended: bool = False
+    """Whether the stop is safe only if nodes stay that are checking their own stop at this moment."""
+
+
+class Peer:
+    """A node as a stop sees it. `described` is None if it has not answered, and `state` if gossip does not know it."""
+
+    def __init__(self, described: DescribeReply | None, state: MemberState | None) -> None:
+        self.has_answered = described is not None
+        described = described or DescribeReply()
+        # Releases up to 0.7.0 send no phase. They begin to drain as soon as they get the signal.
+        self.is_stopping = described.stop_phase == STOP_PHASE_STOPPING or DRAINING in described.leadership_blockers
+        has_left = not self.has_answered and state is MemberState.LEFT
+        # One late answer must not pass for a lost quorum, which would end the wait.
+        is_running = self.has_answered or state in (MemberState.ALIVE, MemberState.SUSPECT)
+        self.is_up = is_running and DISK_STALLED not in described.leadership_blockers
+        self.is_checking = described.stop_phase == STOP_PHASE_CHECKING
+        self.was_told_to_stop = self.is_stopping or has_left or described.stop_phase != STOP_PHASE_NONE
+        self.lost_groups = {each.group for each in described.unhealthy_replicas}
+        self.groups_behind = set(described.catching_up)
+        self.voters_behind = {led.group: set(led.voters_behind) for led in described.led_groups}
+        self.unreachable = {each.node_id for each in described.unreachable_peers}
+
+    def can_vote(self, group: int) -> bool:
+        return self.is_up and group not in self.lost_groups
+
+    def is_working(self, group: int) -> bool:
+        return self.has_answered and self.can_vote(group) and group not in self.groups_behind
+
+
+def stop_cost(
+    topology: Topology, node_id: str, configurations: Mapping[int, Configuration], peers: Mapping[str, Peer]
+) -> StopCost:
+    """What it costs if the machine of a node stops. It costs nothing if the whole cluster was told to stop.
+
+    `configurations` are those of the node's own replicas. `peers` has every node of the topology, also this one.
+    """
+    names = {node.id: node.name for node in topology.nodes}
+    machine = {each for each, name in names.items() if first_process_name(name) == first_process_name(names[node_id])}
+    others = {node.id for node in topology.nodes if node.state not in (NodeState.REMOVED, NodeState.VACATED)} - machine
+    if all(peers[each].was_told_to_stop for each in others):
+        return StopCost()
+
+    # The quorums as they would be if this machine stayed, even if one of its processes has decided to stop.
+    present = {each for each in names if each in machine or not peers[each].is_stopping}
+    checking = {each for each in names if peers[each].is_checking}
+    groups, missing, is_avoidable, is_contended = [], set(), False, False
+    for group, configuration in voters_by_group(topology, configurations).items():
+        voters = set(configuration.voting_nodes)
+        able = {each for each in voters & present if peers[each].can_vote(group)}
+        if able.isdisjoint(machine) or not configuration.has_quorum(able.__contains__):
+            continue
+        staying = working_nodes(group, able, peers) - machine
+        targets = set(topology.targets_of(group))
+        can_be_spared = is_quorum((targets - machine).__contains__, targets)
+        if not forms_quorum(staying, configuration, peers):
+            groups.append(group)
+            unconnected = {each for each in staying if not all(are_connected(each, other, peers) for other in staying)}
+            missing |= ((voters | targets) - machine - staying) | unconnected
+            is_avoidable |= can_be_spared
+        elif not forms_quorum(staying - checking, configuration, peers):
+            is_contended = True
+    return StopCost(
+        groups=tuple(groups),
+        missing=tuple(sorted(names.get(each, each) for each in missing)),
+        is_avoidable=is_avoidable,
+        is_contended=is_contended,
+    )
+
+
+def voters_by_group(topology: Topology, configurations: Mapping[int, Configuration]) -> dict[int, Configuration]:
+    """The voters that a node can know: those of its own replicas, and the targets of the groups that are not moving."""
+    moving = dict(topology.moving)
+    settled = {
+        group: Configuration(tuple(ReplicaDescriptor(node, 0) for node in topology.targets_of(group)))
+        for group in topology.groups
+        if group not in moving
+    }
+    return settled | {group: each for group, each in configurations.items() if each.voters}
+
+
+def working_nodes(group: int, voters: Collection[str], peers: Mapping[str, Peer]) -> set[str]:
+    """The voters whose replica is working, in their own view and in that of the leader."""
+    behind = {node for voter in voters for node in peers[voter].voters_behind.get(group, ())}
+    return {voter for voter in voters if peers[voter].is_working(group)} - behind
+
+
+def forms_quorum(nodes: Collection[str], configuration: Configuration, peers: Mapping[str, Peer]) -> bool:
+    """Whether one of the nodes is connected to enough of them to lead. One that has just started may not be yet."""
+    for leader in nodes:
+        followers = {node for node in nodes if are_connected(leader, node, peers)}
+        if configuration.has_quorum(followers.__contains__):
+            return True
+    return False
+
+
+def are_connected(one: str, other: str, peers: Mapping[str, Peer]) -> bool:
+    return other not in peers[one].unreachable and one not in peers[other].unreachable

@@ -1,0 +1,114 @@
+"""Keeps a node that was told to stop from taking a quorum with it. See docs/operate/scale.md, "Stop and restart nodes".
+
+A node first shows in its description that it is CHECKING, and only then asks the others for theirs. It counts on no
+node that is CHECKING or STOPPING. So of two nodes that check together, at least one sees the other. A node that must
+stay goes back to WAITING, in which the others can count on it, because it checks again before it stops. Its pauses are
+random, so that the next checks do not coincide.
+"""
+
+from collections.abc import Callable
+from math import inf
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    STOP_PHASE_CHECKING,
+    STOP_PHASE_NONE,
+    STOP_PHASE_STOPPING,
+    STOP_PHASE_WAITING,
+    StopPhase,
+)
+from ...gossip.core.member import Member
+from ..context import NodeContext
+from ..replication.replicas import ReplicaSet
+from .cluster_health import listed
+from .status import DESCRIBE_S_MAX, DescriptionCollector
+from .stop_cost import Peer, StopCost, stop_cost
+
+WAIT_S_MAX = 600.0
+"""How long a node waits for a safe stop. It must give up, because its stop may be part of a rollout that repairs the
+missing node. Lower: a machine that only reboots costs an outage. Higher: such a rollout takes longer."""
+
+PAUSE_S_MIN = 0.1
+PAUSE_S_MAX = 2.0
+"""The longest pause between two checks doubles from the first to the second. Each check asks all nodes."""
+
+
+class StopGuard:
+    """The `QuorumGuard` of node/shutdown/. `phase()` belongs into the description of this node."""
+
+    def __init__(
+        self,
+        *,
+        context: NodeContext,
+        replica_set: ReplicaSet,
+        descriptions: DescriptionCollector,
+        member: Callable[[str], Member | None],
+    ) -> None:
+        self._context = context
+        self._clock = context.clock
+        self._replica_set = replica_set
+        self._descriptions = descriptions
+        self._member = member
+        self._wait_phase: StopPhase = STOP_PHASE_NONE
+        self._is_stopping = False
+
+    def phase(self) -> StopPhase:
+        return STOP_PHASE_STOPPING if self._is_stopping else self._wait_phase
+
+    async def wait_until_safe(self) -> None:
+        give_up_at = self._clock.now() + WAIT_S_MAX
+        pause_s = PAUSE_S_MIN
+        reported: tuple[str, ...] | None = None
+        try:
+            while self._clock.now() < give_up_at:
+                self._wait_phase = STOP_PHASE_CHECKING
+                cost = await self._find_cost()
+                if not (cost.is_avoidable or cost.is_contended):
+                    self._is_stopping = True
+                    self._warn_of_loss(cost)
+                    return
+                self._wait_phase = STOP_PHASE_WAITING
+                if cost.is_avoidable and cost.missing != reported:
+                    self._warn_of_wait(cost, give_up_at - self._clock.now())
+                    reported = cost.missing
+                await self._clock.sleep(self._context.rng.uniform(0, pause_s))
+                pause_s = min(PAUSE_S_MAX, 2 * pause_s)
+        finally:
+            self._wait_phase = STOP_PHASE_NONE
+        await self.announce_stop()
+
+    async def announce_stop(self) -> None:
+        if not self._is_stopping:
+            self._is_stopping = True
+            self._warn_of_loss(await self._find_cost())
+
+    async def _find_cost(self) -> StopCost:
+        node_id, topology = self._context.settings.node.id, self._context.topology_store.current
+        if topology is None or topology.node(node_id) is None:
+            return StopCost()
+        answers = await self._descriptions.collect(topology, DESCRIBE_S_MAX, deadline=inf)
+        peers = {}
+        for node in topology.nodes:
+            member = self._member(node.id)
+            peers[node.id] = Peer(answers.get(node.id), member.state if member else None)
+        configurations = {group: replica.configuration for group, replica in self._replica_set.replicas.items()}
+        return stop_cost(topology, node_id, configurations, peers)
+
+    def _warn_of_wait(self, cost: StopCost, left_s: float) -> None:
+        self._context.warn(
+            "stop_waits_for_quorum",
+            groups=len(cost.groups),
+            missing=listed(cost.missing),
+            wait_s_max=round(left_s),
+            reason="this node keeps serving, because its stop would cost a quorum. Bring back the missing nodes, or "
+            "send a second SIGTERM to stop it now",
+        )
+
+    def _warn_of_loss(self, cost: StopCost) -> None:
+        if cost.groups:
+            self._context.warn(
+                "stop_costs_quorum",
+                groups=len(cost.groups),
+                missing=listed(cost.missing),
+                reason="these groups have no quorum without this node. Their requests fail until it or a missing node "
+                "is back",
+            )

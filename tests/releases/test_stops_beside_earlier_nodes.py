@@ -1,0 +1,40 @@
+"""A node with `--on-sigterm wait` among nodes of an earlier release, which report nothing about their own stops."""
+
+import signal
+
+import pytest
+from support.nodes import FEW_PARTITIONS, node_processes, run_ringhold, running_nodes, wait_until
+from support.releases import FORMAT_2, FORMAT_7
+
+from ringhold import Client
+
+pytestmark = pytest.mark.exhaustive
+
+
+@pytest.mark.parametrize("release", [FORMAT_2, FORMAT_7], ids=["0.1.0", "0.6.0"])
+def test_earlier_nodes_count_while_they_run(tmp_path, release):
+    """The node stops at once beside two of them, and waits while one is stopped."""
+    staying, away, new = nodes = node_processes(tmp_path, 3, FEW_PARTITIONS)
+    for node in nodes:
+        node.release = release
+
+    def start_the_new_node():
+        new.start()
+        assert run_ringhold("health", "--endpoints", new.grpc, "--wait", "50").returncode == 0
+
+    with running_nodes(nodes), Client(staying.grpc) as client:
+        assert new.terminate() == 0
+        new.release, new.environment = None, {"RINGHOLD_ON_SIGTERM": "wait"}
+        start_the_new_node()
+        assert new.terminate() == 0
+        assert "_quorum" not in new.output
+
+        start_the_new_node()
+        assert away.terminate() == 0
+        new.signal(signal.SIGTERM)
+        wait_until(lambda: f"missing={away.name}" in new.output, "the node waits")
+        for number in range(20):
+            client.set(f"key-{number}", "value")
+        away.start()
+        assert new.wait(60) == 0
+        assert "stop_costs_quorum" not in new.output
