@@ -13,6 +13,7 @@ processes: 1
 # At least the DNS cache time, so that during a rollout every cached answer includes a running pod.
 minReadySeconds: 30
 # For pods that are scaled away: allow 1 s for every 2 MiB of all leaving volumes together, plus 30 minutes.
+# Others need up to 15 minutes, if they wait for a quorum.
 terminationGracePeriodSeconds: 86400
 clusterDomain: cluster.local
 
@@ -32,8 +33,18 @@ nodeSelector: {}
 tolerations: []
 priorityClassName: "" # an existing PriorityClass, so that other pods do not preempt the nodes
 podLabels: {} # such as {team: shop}; the chart rejects labels that it sets itself
+# These two add to the fields that the Pod Security Standard "restricted" asks for, or replace them.
+podSecurityContext: # on OpenShift, which assigns them, set all three to null
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+containerSecurityContext: {}
 
 # For the pods of the nodes.
+probes: # each can also have initialDelaySeconds
+  startup: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 60} # raise it if a node needs over 2 minutes to start
+  liveness: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+  readiness: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2} # a period below 30, and at least 2 failures
 affinity: {}
 podAnnotations: {}
 # Each variable has a `value` or a `valueFrom`. The chart rejects variables that it sets itself.

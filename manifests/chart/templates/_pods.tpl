@@ -1,14 +1,20 @@
+{{/* Takes a list: the chart's own fields, and those of a value, which replace them. A null removes a field. */}}
+{{- define "ringhold.withValue" -}}
+{{- $fields := first . -}}
+{{- range $name, $value := last . | default dict -}}
+{{- $fields = ternary (omit $fields $name) (set $fields $name $value) (kindIs "invalid" $value) -}}
+{{- end -}}
+{{ toJson $fields }}
+{{- end }}
+
 {{/* What all pods have. With ringhold.container, it meets the Pod Security Standard "restricted". */}}
 {{- define "ringhold.pod" -}}
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+{{- $own := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+{{- if not (hasKey .Values "podSecurityContext") }}{{/* `--reuse-values` from 0.7.0 or earlier */}}
+{{- $own = merge $own (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
+{{- end }}
+securityContext: {{ include "ringhold.withValue" (list $own .Values.podSecurityContext) }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -53,11 +59,8 @@ priorityClassName: {{ quote . }}
 {{- define "ringhold.container" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+{{- $own := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext: {{ include "ringhold.withValue" (list $own .Values.containerSecurityContext) }}
 {{- end }}
 
 {{/* The certificate of the CA, without its key. */}}

@@ -26,10 +26,32 @@
 {{- end }}
 {{- end }}
 
+{{- define "ringhold.probes" -}}
+{{- $scheme := ternary ", scheme: HTTPS" "" .Values.tls.enabled -}}
+startup:
+  httpGet: { path: /health/live, port: http{{ $scheme }} }
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 60
+  terminationGracePeriodSeconds: 30
+liveness:
+  httpGet: { path: /health/live, port: http{{ $scheme }} }
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+  terminationGracePeriodSeconds: 30
+readiness:
+  httpGet: { path: /health/caught-up, port: http{{ $scheme }} }
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 2
+{{- end }}
+
+{{- include "ringhold.checkSettings" . }}
+{{- include "ringhold.checkMemory" . }}
 {{- $name := include "ringhold.name" . }}
 {{- $tls := .Values.tls.enabled }}
 {{- $users := .Values.users.enabled }}
-{{- $scheme := ternary ", scheme: HTTPS" "" $tls }}
 {{- $processes := include "ringhold.processes" . | fromJsonArray }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -133,23 +155,9 @@ spec:
             - { name: grpc{{ .suffix }}, containerPort: {{ .grpc }} }
             - { name: http{{ .suffix }}, containerPort: {{ .http }} }
             {{- end }}
-          startupProbe:
-            httpGet: { path: /health/live, port: http{{ $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 60
-            terminationGracePeriodSeconds: 30
-          livenessProbe:
-            httpGet: { path: /health/live, port: http{{ $scheme }} }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-            terminationGracePeriodSeconds: 30
-          readinessProbe:
-            httpGet: { path: /health/caught-up, port: http{{ $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 2
+          {{- range $kind, $own := include "ringhold.probes" . | fromYaml }}
+          {{ $kind }}Probe: {{ include "ringhold.withValue" (list $own (get ($.Values.probes | default dict) $kind)) }}
+          {{- end }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - { name: data, mountPath: /data }

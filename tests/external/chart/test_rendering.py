@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -17,14 +18,16 @@ from support.serve_settings import node_config
 
 from ringhold.api._internal.wire.addresses import parse_address
 from ringhold.node.cli.app import main
-from ringhold.node.config import PARTITIONS_DEFAULT
-from ringhold.node.process.division import process_config
+from ringhold.node.config import PARTITIONS_DEFAULT, NodeConfig
+from ringhold.node.memory_budget import CGROUP_RATIO
+from ringhold.node.process.division import DivisionRefused, count_processes, process_config
 from ringhold.node.process.first_users import read_first_users
 from ringhold.node.tls.credentials import is_valid_for
 from ringhold.node.tls.node_tls import NodeTls
 from ringhold.ring.placement import partition_shortage
 
 CHART = MANIFESTS / "chart"
+GUIDE = ROOT / "docs" / "operate" / "kubernetes.md"
 PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
 FOLLOW = "backup.follow.enabled=true"
 EVERYTHING = (
@@ -278,11 +281,113 @@ def test_the_rules_are_those_of_the_manual() -> None:
         "podLabels.tier=1",
         "extraEnv[0].name=A",
         "priorityClassName=High",
+        "probes.startup.failureThreshold=0",
+        "probes.startup.failures=9",
+        "probes.readiness.failureThreshold=1",
+        "probes.readiness.periodSeconds=30",
     ],
 )
 def test_wrong_values_are_refused(value: str) -> None:
     """By the schema, before anything is created."""
     assert "specifications of the schema" in helm(value).stderr
+
+
+@pytest.mark.parametrize(
+    ("processes", "limit", "limit_bytes"),
+    [
+        (3, "1Gi", 2**30),
+        (4, "1Gi", 2**30),
+        (16, "1Gi", 2**30),
+        (3, "1G", 10**9),
+        (4, "1.5Gi", 3 * 2**29),
+        (5, "1.5Gi", 3 * 2**29),
+        (16, "5461Mi", 5461 * 2**20),
+        (16, "5462Mi", 5462 * 2**20),
+        (3, "1073741823", 2**30 - 1),
+        (3, "1073741824000m", 2**30),
+        (3, "1e9", 10**9),
+        (5, "2e9", 2 * 10**9),
+    ],
+)
+def test_processes_must_fit_into_the_memory(tmp_path: Path, processes: int, limit: str, limit_bytes: int) -> None:
+    """The chart refuses exactly what a pod would, and with the same figures."""
+    done = helm(f"processes={processes}", f"resources.limits.memory={limit}")
+    config = NodeConfig(data_dir=tmp_path, processes=processes, memory_bytes=int(limit_bytes * CGROUP_RATIO))
+    try:
+        count_processes(config)
+    except DivisionRefused as refusal:
+        figures = str(refusal).partition(". Raise")[0]
+        assert f"{figures}. Raise resources.limits.memory to {processes}Gi" in done.stderr
+    else:
+        assert done.returncode == 0, done.stderr
+
+
+def test_a_budget_that_does_not_come_from_the_limit() -> None:
+    """The setting replaces it. One that the chart can't know is accepted."""
+    assert "Raise settings.memory_bytes" in helm("processes=2", f"settings.memory_bytes={2**29 - 1}").stderr
+    assert chart("processes=4", f"settings.memory_bytes={2**30}")
+    assert chart("processes=1", "resources.limits.memory=300Mi")
+    assert chart("processes=16", "resources.limits=null")
+    assert chart("processes=16", "extraEnv[0].name=RINGHOLD_MEMORY_BYTES", "extraEnv[0].value=8_000_000_000")
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        ("partitons=64", "settings.partitons is not a setting"),
+        ("partitions=100", "settings.partitions must be a power of two, not 100"),
+        ("replication_factor=0", "settings.replication_factor must be a whole number from 1 to 9, not 0"),
+        ("replication_factor=10", "settings.replication_factor must be a whole number from 1 to 9, not 10"),
+        ("memory_bytes=1Gi", "settings.memory_bytes must be a whole number from 268,435,456"),
+        ("log_format=yaml", "settings.log_format must be text or json, not yaml"),
+        (r"limits\.key_bytes_max=0", "settings.limits.key_bytes_max must be a whole number"),
+    ],
+)
+def test_settings_that_a_node_refuses_are_refused(value: str, message: str) -> None:
+    assert message in helm(f"settings.{value}").stderr
+
+
+def test_settings_that_a_node_accepts_are_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Also at the ends of their ranges, in unusual spellings, empty, and under a deprecated name."""
+    values = (
+        *("partitions=1", "replication_factor=9", "sync_wait_ms_max=0.5", "scrub_bytes_per_s=1_000", "log_level="),
+        *("limits__key_bytes_max=99", "expect=3", "zone=$(NODE_NAME)", "console=true", "slow_request_ms=1e3"),
+    )
+    pod = pod_of(of_kind(chart(*(f"settings.{each}" for each in values)), "StatefulSet")[0], 0)
+    for name, value in {**pod.variables, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}.items():
+        monkeypatch.setenv(name, value)
+    config = node_config(pod.arguments)
+    assert (config.partitions, config.scrub_bytes_per_s, config.slow_request_ms) == (1, 1000, 1000)
+
+
+def test_the_values_of_the_manual_render(tmp_path: Path) -> None:
+    """Its blocks that are no Kubernetes objects or patches are values."""
+    blocks = re.findall(r"^```yaml\n(.*?)^```$", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
+    examples = [each for each in blocks if "apiVersion" not in each]
+    assert len(examples) >= 4
+    for example in examples:
+        (tmp_path / "values.yaml").write_text(example)
+        subprocess.check_output(["helm", "template", "ringhold", CHART, "--values", tmp_path / "values.yaml"])
+
+
+def test_openshift_can_assign_the_user_and_the_groups() -> None:
+    """No pod names one, and all keep what the Pod Security Standard asks for."""
+    unset = (f"podSecurityContext.{each}=null" for each in ("runAsUser", "runAsGroup", "fsGroup"))
+    resources = chart(*EVERYTHING, *unset)
+    left = {"runAsNonRoot": True, "fsGroupChangePolicy": "OnRootMismatch", "seccompProfile": {"type": "RuntimeDefault"}}
+    assert [spec["securityContext"] for spec in pod_specs(resources)] == [left] * 5
+    assert "65532" not in json.dumps(pods(resources))
+
+
+def test_values_replace_single_fields_of_security_contexts_and_probes() -> None:
+    """Also with false, and with a number that YAML could print with an exponent."""
+    values = ("containerSecurityContext.readOnlyRootFilesystem=false", "podSecurityContext.fsGroup=1000680000")
+    (before, *_), (after, *_) = pod_specs(chart()), pod_specs(chart(*values, "probes.startup.failureThreshold=900"))
+    before["securityContext"]["fsGroup"] = 1000680000
+    before["containers"][0]["startupProbe"]["failureThreshold"] = 900
+    for container in (*before["initContainers"], *before["containers"]):
+        container["securityContext"]["readOnlyRootFilesystem"] = False
+    assert after == before
 
 
 def test_compose_accepts_its_file() -> None:
@@ -308,6 +413,7 @@ def test_compose_accepts_its_file() -> None:
 def test_the_notes_warn_of_too_few_partitions(replicas: int | None, processes: int, partitions: int | None) -> None:
     """They do so exactly when the nodes do, and with the same advice."""
     values = {"replicas": replicas, "processes": processes, "settings.partitions": partitions}
+    values["resources.limits.memory"] = f"{processes}Gi"
     flags = [f"--set={name}={value}" for name, value in values.items() if value]
     output = subprocess.check_output(["helm", "install", "ringhold", CHART, "--dry-run=client", "-o", "json", *flags])
     notes = " ".join(json.loads(output)["info"]["notes"].split())

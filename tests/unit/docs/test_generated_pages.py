@@ -7,7 +7,7 @@ import pytest
 
 from ringhold.node.server.access.rights import AccessPolicy
 from ringhold.node.server.methods import METHODS
-from scripts.reference import Undescribed, errors, log_events, metrics, pages, permissions
+from scripts.reference import Undescribed, chart_settings, errors, log_events, metrics, pages, permissions
 from scripts.reference.shared_rows import Row, shared_rows
 
 LOGGING = """
@@ -29,6 +29,11 @@ def event_tables(source: str, meanings: dict[str, str]) -> str:
 def test_the_page_is_fresh(name: str) -> None:
     """It is what `make reference` writes."""
     assert (pages.PAGES / name).read_text() == pages.fresh_page(name), "run `make reference`"
+
+
+def test_the_chart_knows_the_present_settings() -> None:
+    """It refuses all others."""
+    assert chart_settings.CHART_SETTINGS.read_text() == chart_settings.chart_settings(), "run `make reference`"
 
 
 def test_events_are_found_with_level_and_fields() -> None:

@@ -1,0 +1,58 @@
+{{/* Refuses settings with which a node would not start. `make reference` writes settings.json. */}}
+{{- define "ringhold.checkSettings" -}}
+{{- $rules := .Files.Get "settings.json" | fromJson -}}
+{{- range $name, $value := .Values.settings -}}
+  {{- $text := kindIs "string" $value | ternary $value (toJson $value) -}}
+  {{- $rule := get $rules (replace "__" "." $name) -}}
+  {{- /* A node ignores an empty variable, and only the kubelet knows the value of a reference. */ -}}
+  {{- if and $text (not (contains "$(" $text)) -}}
+    {{- if not (kindIs "map" $rule) -}}
+      {{- fail (printf "settings.%s is not a setting: see docs/reference/configuration.md" $name) -}}
+    {{- end -}}
+    {{- $number := $text | trim | replace "_" "" -}}
+    {{- $isNumber := regexMatch "^[-+]?[0-9.]+([eE][-+]?[0-9]+)?$" $number -}}
+    {{- $isTooLow := and (hasKey $rule "minimum") (or (not $isNumber) (lt (float64 $number) $rule.minimum)) -}}
+    {{- $isTooHigh := and (hasKey $rule "maximum") (gt (float64 $number) $rule.maximum) -}}
+    {{- $isNoChoice := and $rule.enum (not (has $text $rule.enum)) -}}
+    {{- if or $isTooLow $isTooHigh $isNoChoice -}}
+      {{- fail (printf "settings.%s must be %s, not %s" $name $rule.allowed $text) -}}
+    {{- end -}}
+    {{- if and (eq $name "partitions") (not (regexMatch "^10*$" (printf "%b" (float64 $number | int64)))) -}}
+      {{- fail (printf "settings.partitions must be a power of two, not %s" $text) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* The bytes of a Kubernetes quantity, such as 1.5Gi, 500M or 1e9. */}}
+{{- define "ringhold.bytes" -}}
+{{- $text := toString . -}}
+{{- $suffix := regexFind "[a-zA-Z]+$" $text -}}
+{{- $units := dict "" 1 "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 -}}
+{{- mulf (trimSuffix $suffix $text) (get $units $suffix) | int64 -}}
+{{- end }}
+
+{{/*
+Refuses more processes than the memory budget can hold. Helm can't call count_processes in node/process/division.py, so
+a test compares this copy with it. Without a limit, or with a variable in extraEnv, only the pod knows its budget.
+*/}}
+{{- define "ringhold.checkMemory" -}}
+{{- $processes := .Values.processes | default 1 | int64 -}}
+{{- $needed := mul $processes 256 1024 1024 -}}
+{{- $limit := include "ringhold.bytes" ((.Values.resources.limits | default dict).memory | default 0) | int64 -}}
+{{- $budget := div (mul $limit 3) 4 -}}
+{{- $advice := printf "resources.limits.memory to %dGi" $processes -}}
+{{- with .Values.settings.memory_bytes -}}
+  {{- $budget = toString . | replace "_" "" | float64 | int64 -}}
+  {{- $advice = "settings.memory_bytes" -}}
+{{- end -}}
+{{- range .Values.extraEnv -}}
+  {{- if eq .name "RINGHOLD_MEMORY_BYTES" -}}
+    {{- $budget = 0 -}}
+  {{- end -}}
+{{- end -}}
+{{- if and (gt $processes 1) (gt $budget 0) (lt $budget $needed) -}}
+  {{- $sizes := printf "%d MiB, but it is %d MiB" (div $needed 1048576) (div $budget 1048576) -}}
+  {{- fail (printf "%d processes need a memory budget of %s. Raise %s, or lower processes" $processes $sizes $advice) -}}
+{{- end -}}
+{{- end }}
