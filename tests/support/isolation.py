@@ -40,17 +40,28 @@ class PeerLinks:
         assert node.process is not None
         process = psutil.Process(node.process.pid)
 
+        def own_ports() -> set[int]:
+            return {each.laddr.port for each in process.net_connections("tcp")}
+
+        # Each search of the sockets stalls all relays, so one search covers the connections that are already open.
+        open_ports, own = self._run(self._source_ports()), own_ports()
+
         @cache
         def belongs_to_node(port: int) -> bool:
-            return any(each.laddr.port == port for each in process.net_connections("tcp"))
+            return port in (own if port in open_ports else own_ports())
 
         for address, relay in self._relays.items():
-            relay.is_silent = address in {node.grpc, node.http}
-            relay.is_silent_from = belongs_to_node
+            if address in {node.grpc, node.http}:
+                relay.is_silent = True
+            else:
+                relay.is_silent_from = belongs_to_node
         try:
             yield
         finally:
             self._run(self._heal())
+
+    async def _source_ports(self) -> set[int]:
+        return {port for relay in self._relays.values() for port in relay.source_ports()}
 
     async def _heal(self) -> None:
         for relay in self._relays.values():

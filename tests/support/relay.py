@@ -35,6 +35,10 @@ class Relay:
         self._writers.append(writer)
         self._spawn(self._connect(reader, writer))
 
+    def source_ports(self) -> set[int]:
+        """The ports from which the open connections come."""
+        return {port for writer, port in self._source_ports.items() if not writer.is_closing()}
+
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
