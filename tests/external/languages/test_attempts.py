@@ -15,6 +15,7 @@ from threading import Event
 import grpc
 import pytest
 from external.languages.remote import OK, RemoteClient, remote_client
+from support.nodes import wait_until
 from support.ports import free_ports
 from support.proxies import nginx
 from support.stock_clients import GUIDE_CONFIG, WITH_IDS, StockClient
@@ -181,6 +182,23 @@ def test_nginx_lets_no_write_without_an_id_be_repeated(
         answer = remote.call(kind(key=key))
     assert (answer.code, len(server.attempts[key])) == (code, attempts)
     assert answer.code == OK or "nginx got no response" in answer.message
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_an_oversized_header_repeats_no_other_write_behind_nginx(
+    language: str, clients: dict[str, StockClient], server: ScriptedServer, tmp_path: Path
+) -> None:
+    """Beyond its own limit, nginx ends the connection with a code that libraries report as RESOURCE_EXHAUSTED."""
+    key = new_key("silent")
+    with (
+        nginx(server.endpoints, tmp_path) as address,
+        remote_client(replace(clients[language], endpoints=[address], service_config=GUIDE_CONFIG)) as alone,
+        ThreadPoolExecutor() as pool,
+    ):
+        write = pool.submit(alone.call, SetRequest(key=key))
+        wait_until(lambda: bool(server.attempts[key]), "the write has arrived")
+        alone.call(GetRequest(key=new_key()), request_id="ff" * 20_000)
+        assert (write.result().code, len(server.attempts[key])) == (Code.DEADLINE_EXCEEDED, 1)
 
 
 def test_nginx_passes_a_write_on_if_it_cannot_connect(

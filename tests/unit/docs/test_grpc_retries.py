@@ -54,8 +54,7 @@ def expected_codes(method: Method, config: str) -> set[str]:
         return set()
     if not needs_an_id(method):
         return TRANSIENT
-    takes_an_id = service_of(method.name) == SIMPLE or "request_id" in method.request_type.DESCRIPTOR.fields_by_name
-    return TRANSIENT if takes_an_id and config == WITH_IDS else NOTHING_APPLIED
+    return TRANSIENT if method.takes_request_id and config == WITH_IDS else NOTHING_APPLIED
 
 
 @pytest.mark.parametrize("config", [ALONE, WITH_IDS])
