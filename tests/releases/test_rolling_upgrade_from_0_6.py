@@ -18,6 +18,7 @@ TESTS = Path(__file__).parents[1]
 PAUSE_MS = 200
 CANCELLED_BY_GRPCIO = (1, "CANCELLED")
 """The code and the message. The current server has another message."""
+UNAVAILABLE = 14
 ARRIVAL_S_MAX = 2.0
 """How long a call takes to reach the handlers of a node on a busy machine."""
 
@@ -33,10 +34,14 @@ def wait_for_calls(stock, earlier):
     wait_until(lambda: any(call.began >= since for call in earlier.calls()), "the client of 0.6.0 makes calls")
 
 
-def is_cancelled_by(call, stops):
-    """The gRPC server of 0.6.0 cancels the calls that it has received but not begun when it stops."""
+def is_failed_by(call, stops):
+    """A stopping node of 0.6.0 cancels or refuses some calls. The guide's first config retries only the refused reads.
+
+    The stubs use that config alone, because nodes up to 0.7.0 ignore the header with the request ID.
+    """
     meets_stop = any(began - ARRIVAL_S_MAX <= call.began <= ended for began, ended in stops)
-    return meets_stop and (call.code, call.message) == CANCELLED_BY_GRPCIO
+    is_refused_write = call.code == UNAVAILABLE and call.method in {"Set", "Delete"}
+    return meets_stop and (is_refused_write or (call.code, call.message) == CANCELLED_BY_GRPCIO)
 
 
 @pytest.mark.timeout(900)
@@ -61,5 +66,5 @@ def test_nodes_of_0_6_are_upgraded_one_by_one_and_can_go_back(tmp_path):
             wait_for_calls(stock, earlier)
         run_command(cluster, "cluster", "upgrade")
         run_command(cluster, "scrub", "--all")
-        stock_calls = [call for call in stock.finish() if not is_cancelled_by(call, stops_of_0_6)]
+        stock_calls = [call for call in stock.finish() if not is_failed_by(call, stops_of_0_6)]
         assert summarize({stock.name: stock_calls, earlier.name: earlier.finish()}) == {}
