@@ -243,6 +243,9 @@ class Proposals:
             # original request. Only the log time of the entry that resolves it is binding for all later leaders.
             anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
         ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
+        if command.finds_anchor:
+            # Its anchor limits its time under way, and that of a provisional anchor. Both must end before its note.
+            ahead_ms_max = 0
         return self.propose(
             group,
             logged,

@@ -76,7 +76,7 @@ Attempt: TypeAlias = LocalAttempt | RemoteAttempt | Exception
 
 @dataclass(slots=True)
 class Proposal:
-    """A command and its latest attempt, at `target`. Its anchor may be replaced only if `has_gateway_anchor`."""
+    """A command and its latest attempt, at `target`. `has_gateway_anchor`: the router has chosen its anchor."""
 
     group: int
     command: Command
@@ -415,8 +415,8 @@ class Router:
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
-        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms or command.finds_anchor
-        if not command.anchor_ms:  # never 0, which would mean that the command has no anchor
+        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
+        if has_gateway_anchor:  # never 0, which would mean that the command has no anchor
             command.anchor_ms = max(1, self.estimated_log_time_ms(group))
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
@@ -440,11 +440,7 @@ class Router:
             attempts.target = proposal.target
             match failure:
                 case AnchorOutOfRange(log_time_ms=log_time_ms):
-                    # An outcome is found only under its anchor. With a new one, a command could be applied twice if an
-                    # earlier attempt may be in the log, or if the client repeats it with the anchor that it chose.
-                    # After the deadline, the note that another gateway's attempt has left may have expired.
-                    is_too_late = proposal.command.finds_anchor and self.clock.now() >= proposal.deadline
-                    if attempts.is_outcome_unknown or not proposal.has_gateway_anchor or is_too_late:
+                    if not self._may_replace_anchor(proposal, attempts, log_time_ms):
                         raise attempts.anchor_error(failure) from failure
                     proposal.command.anchor_ms = log_time_ms
                 case ClaimsNeeded():
@@ -461,6 +457,20 @@ class Router:
                 return await self._outcome(proposal)
             except PEER_ERRORS as error:
                 failure = error
+
+    def _may_replace_anchor(self, proposal: Proposal, attempts: Attempts, log_time_ms: int) -> bool:
+        """Whether a command whose anchor was rejected may go on with the leader's log time.
+
+        An outcome is found only under its anchor. With a new one, a command could be applied twice if an earlier
+        attempt may be in the log, or if the client repeats it with the anchor that it chose.
+        """
+        command = proposal.command
+        if not command.finds_anchor:
+            return proposal.has_gateway_anchor and not attempts.is_outcome_unknown
+        if self.clock.now() >= proposal.deadline:  # the note that another gateway's attempt has left may have expired
+            return False
+        # An earlier time still finds the note of every attempt that has been sent.
+        return log_time_ms < command.anchor_ms or not attempts.is_outcome_unknown
 
     def is_hopeless(self, group: int) -> bool:
         """Whether no further attempt can succeed from here, because this node is isolated and not the leader.

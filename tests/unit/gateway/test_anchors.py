@@ -14,6 +14,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.states import LogClock
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
 
 
 async def single(gateway, increment, _other, deadline):
@@ -174,3 +176,38 @@ async def test_the_anchor_of_an_unknown_outcome_repeats_the_request_until_it_exp
             await gateway.mutate(request, cluster.deadline)
         assert raised.value.reason == Reason.REQUEST_EXPIRED
         assert (await gateway.batch(batch, cluster.deadline)).results[0].error.reason == Reason.REQUEST_EXPIRED
+
+
+async def request_after_fallback(cluster):
+    """A request for gateway a, which knows a log time that has fallen back since, as after an idle leader's death."""
+    gateway, request = cluster.nodes["a"].gateway, kv_pb2.IncrementRequest(key=cluster.key_at("b"), delta=1)
+    await gateway.mutate(request, cluster.deadline)
+    group = group_of_partition(partition_of(request.key, cluster.topology.partitions))
+    known = gateway.leader_cache.get(group)
+    gateway.leader_cache.record_reply(group, "b", known.term, known.log_time_ms + 280_000, cluster.clock.now())
+    request.request_id = b"id"
+    return request
+
+
+@virtual_time
+async def test_the_anchor_of_an_unknown_outcome_does_not_outlive_the_note_if_the_log_time_fell_back(skipped_ms):
+    async with small_cluster() as cluster:
+        request, gateway = await request_after_fallback(cluster), cluster.nodes["a"].gateway
+        cluster.request_faults = lambda *_: REPLY_LOST
+        with pytest.raises(InDoubt) as raised:
+            await gateway.mutate(request, cluster.clock.now() + 1)
+        cluster.request_faults = no_faults
+        is_applied = await gateway.get_value(request.key, cluster.deadline) == b"2"
+
+        skipped_ms.append(DEDUPE_WINDOW_MS + 10_000)
+        question = kv_pb2.ResolveRequest(key=request.key, request_id=b"id", anchor=raised.value.anchor)
+        outcome = (await gateway.resolve(question, cluster.deadline)).outcome
+        assert (outcome == kv_pb2.REQUEST_OUTCOME_ABORTED) != is_applied
+
+
+@virtual_time
+async def test_a_write_succeeds_after_a_lost_attempt_if_the_log_time_fell_back():
+    async with small_cluster() as cluster:
+        request, faults = await request_after_fallback(cluster), [REQUEST_LOST]
+        cluster.request_faults = lambda *arguments: faults.pop() if faults else no_faults(*arguments)
+        assert (await cluster.nodes["a"].gateway.mutate(request, cluster.deadline)).number == 2
