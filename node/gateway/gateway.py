@@ -19,6 +19,7 @@ from ...api._internal.wire.commands import PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
 from ...api._internal.wire.read_tokens import reads_in, spans_shards
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
+from ...api.errors import Unavailable, error_for
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.access import Permissions
@@ -378,7 +379,11 @@ class Gateway:
         command = Command(request.request_id, request.anchor, is_resolve=True, owner=owner)
         partition = partition_of(request.key, topology.partitions)
         if command.anchor_ms in PROVISIONAL_ANCHORS:
-            await self._learn_anchor(command, partition, deadline)
+            try:
+                await self._learn_anchor(command, partition, deadline)
+            except Unavailable as error:  # its message would say that nothing was applied
+                message = f"partition {partition} did not answer; the outcome of the request is still unknown"
+                raise error_for(error.reason, message, error.details) from error
         applied = await self.router.propose(group := group_of_partition(partition), command, deadline)
         check_answered(applied)
         outcome = read_outcome(applied)

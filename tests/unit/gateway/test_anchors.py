@@ -9,7 +9,7 @@ from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults, small_clu
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.wire.commands import PROVISIONAL_ANCHORS
-from ringhold.api.errors import InDoubt, InvalidRequest, Reason, TimedOut
+from ringhold.api.errors import InDoubt, InvalidRequest, Reason, TimedOut, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.states import LogClock
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
@@ -211,3 +211,14 @@ async def test_a_write_succeeds_after_a_lost_attempt_if_the_log_time_fell_back()
         request, faults = await request_after_fallback(cluster), [REQUEST_LOST]
         cluster.request_faults = lambda *arguments: faults.pop() if faults else no_faults(*arguments)
         assert (await cluster.nodes["a"].gateway.mutate(request, cluster.deadline)).number == 2
+
+
+@virtual_time
+async def test_a_resolve_that_fails_does_not_say_that_nothing_was_applied():
+    async with small_cluster() as cluster:
+        request = await lose_attempt(cluster, REPLY_LOST)
+        cluster.request_faults = lambda *_: REQUEST_LOST
+        question = kv_pb2.ResolveRequest(key=request.key, request_id=b"id", anchor=request.anchor)
+        with pytest.raises(Unavailable, match="still unknown") as raised:
+            await cluster.nodes["a"].gateway.resolve(question, cluster.clock.now() + 1)
+        assert "nothing was applied" not in raised.value.message
