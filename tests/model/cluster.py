@@ -26,8 +26,10 @@ from support.call_server import dispatcher_of
 import ringhold.api.client._async.transactions
 import ringhold.api.client._core.long_batch  # noqa: F401 - `replaced` reaches only modules that are imported
 from ringhold import AsyncClient, ClientConfig
+from ringhold.api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
 from ringhold.api.client._async import connections
 from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.process.servers import backends_of
 from ringhold.node.server.grpc.services import GrpcMethod
@@ -59,6 +61,7 @@ class Cluster:
         self.failures: list[str] = []
         self.served: Counter[str] = Counter()
         self.rng = rng = random.Random(world.seed)
+        self.drops_anchors = world.drops_anchors
         self._world = world
         self._fronts: dict[str, dict[str, GrpcMethod]] = {}
         self._wiring = Wiring(InvariantChecker(), rng, Trace(loop.time), self.failures.append)
@@ -156,6 +159,21 @@ def fronts_of(machine: Machine) -> dict[str, GrpcMethod]:
     return {f"/{name}": GrpcMethod(dispatcher, method) for name, method in METHODS.items()}
 
 
+def without_anchors(path: str, encoded: bytes) -> bytes:
+    """The request of a client that knows no anchors, except the provisional one of an unknown outcome."""
+    method = METHODS[path[1:]]
+    request: Any = method.request_type.FromString(encoded)
+    writes = [request] if method.takes_request_id else []
+    if isinstance(request, kv_pb2.BatchRequest):
+        writes = [getattr(each, each.WhichOneof("kind")) for each in request.operations if not each.HasField("get")]
+    for write in writes:
+        if write.anchor != ANCHOR_WANTED:
+            write.anchor = 0
+    if isinstance(request, kv_pb2.ResolveRequest):
+        request.anchor += PROVISIONAL_ANCHORS.start
+    return cast("bytes", request.SerializeToString())
+
+
 class Channel:
     """What the client uses of `grpc.aio.Channel`."""
 
@@ -167,6 +185,8 @@ class Channel:
     def unary_unary(self, path: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Any:
         async def call(request: bytes, timeout: float, metadata: Any) -> Any:
             context = CallContext(metadata, timeout, decode)
+            if self._cluster.drops_anchors:
+                request = without_anchors(path, request)
             try:
                 async with asyncio.timeout(timeout):
                     await asyncio.sleep(self._cluster.rng.uniform(*CLIENT_DELAY_S))

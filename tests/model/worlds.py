@@ -74,6 +74,8 @@ class World:
     """Limits of the product that are no settings, by their name in its modules."""
     client: dict[str, Any]
     """Fields of `ClientConfig`."""
+    drops_anchors: bool = False
+    """Writes reach the nodes with only their request ID, like those of a stock gRPC client."""
 
     @property
     def value_bytes_max(self) -> int:
@@ -118,7 +120,9 @@ def draw_world(seed: int) -> World:
     # On slow disks a write may stay in doubt, and the model does not know that the later chunks then fail.
     if not has_slow_disks and "batch_operations_max" not in limits and Dice(f"chunks {seed}").chance(0.5):
         constants["NODE_LIMITS"] = Limits(batch_operations_max=4)  # the client cuts longer batches
-    return World(seed, dice.choice((1, 1, 1, 3)), has_slow_disks, limits, constants, client)
+    return World(
+        seed, dice.choice((1, 1, 1, 3)), has_slow_disks, limits, constants, client, drops_anchors=seed % 5 == 0
+    )
 
 
 class Dice(random.Random):
