@@ -26,6 +26,7 @@ from ringhold import (
     Unsupported,
 )
 from ringhold.node.storage.opening import open_engine
+from ringhold.ring.topology import FEATURE_LEVEL
 
 PARTITIONS = 8
 WAIT_S = 120
@@ -125,7 +126,8 @@ def test_a_mixed_cluster_serves_all_features_and_its_replicas_agree(tmp_path):
         wait_until(agree_after_a_kill, "most partitions were compared", 3 * WAIT_S)
         upgrade(nodes[2])
         wait_until_healthy(nodes[2])
-        assert json.loads(ringhold(nodes[0], "cluster", "upgrade", "-o", "json").stdout)["feature_level"] == 6
+        raised = json.loads(ringhold(nodes[0], "cluster", "upgrade", "-o", "json").stdout)
+        assert raised["feature_level"] == FEATURE_LEVEL
         with Client(endpoints, timeout=60) as client:
             use_the_features_together(client, "raised")
         assert ringhold(nodes[0], "scrub", "--all").returncode == 0
