@@ -369,8 +369,6 @@ class Dispatcher:
             self._supervisor.report_request_error(method.name, error)
             error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         self.counters.count_failure(method.name, error.reason)
-        if isinstance(error, Overloaded):
-            self._request_ids.note_overload()
         return error
 
     async def _run_checked(

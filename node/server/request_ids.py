@@ -5,7 +5,6 @@ A call that changes nothing ignores the header. See docs/reference/grpc.md.
 """
 
 import re
-from math import inf
 from typing import Any
 
 from ...api._internal.wire.commands import REQUEST_ID_KEY, REQUEST_ID_PATTERN, request_id_of
@@ -22,12 +21,9 @@ from .metrics.call_counters import CallCounters
 PREVIOUS_ATTEMPTS_KEY = "grpc-previous-rpc-attempts"
 """The header that gRPC adds to every attempt of a call but the first."""
 
-OVERLOAD_LASTS_S = 10.0
-"""For this time after a refusal, a repeated write is no evidence of an unsafe retry policy."""
-
 REMEDY = (
-    f"a write that is retried after UNAVAILABLE can be applied twice: add the header {REQUEST_ID_KEY} to every call, "
-    "or retry writes only after RESOURCE_EXHAUSTED"
+    f"a write that is retried without an ID can be applied twice: add the header {REQUEST_ID_KEY} to every call, "
+    "or remove the writes from the retry policy"
 )
 
 _REQUEST_ID = re.compile(REQUEST_ID_PATTERN)
@@ -42,7 +38,6 @@ class RequestIds:
         self._clock = clock
         self._warn = warn
         self._log_limit = LogRateLimit()
-        self._overloaded_until = -inf
 
     def adopt(self, method: Method, request: Any, caller: Caller) -> bytes:
         """Return the ID of a request of a method that `takes_request_id`; empty if it has none.
@@ -71,10 +66,6 @@ class RequestIds:
             request.request_id = request_id
         return request_id
 
-    def note_overload(self) -> None:
-        """Note that this node has refused a call with RESOURCE_EXHAUSTED, after which any write may be retried."""
-        self._overloaded_until = self._clock.now() + OVERLOAD_LASTS_S
-
     def _parse(self, texts: list[str | bytes]) -> bytes:
         text = str(texts[0])
         if len(texts) > 1 or not _REQUEST_ID.fullmatch(text):
@@ -86,12 +77,10 @@ class RequestIds:
 
     def _report_repetition(self, method: Method, caller: Caller) -> None:
         self._counters.repeated_without_id += 1
-        now = self._clock.now()
-        if now >= self._overloaded_until:
-            name = caller.name
-            self._log_limit.log(
-                self._warn, "write_repeated_without_id", name, now, caller=name, method=method.name, remedy=REMEDY
-            )
+        name, now = caller.name, self._clock.now()
+        self._log_limit.log(
+            self._warn, "write_repeated_without_id", name, now, caller=name, method=method.name, remedy=REMEDY
+        )
 
 
 def lacks_request_id(method: Method, request: Any) -> bool:

@@ -55,8 +55,6 @@ class ScriptedServer(grpc.GenericRpcHandler):
             case ["overloaded", pushback_ms]:
                 context.set_trailing_metadata([("grpc-retry-pushback-ms", pushback_ms)])
                 context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the node is overloaded")
-            case ["oversized"]:
-                return bytes(5 * MIB)
             case ["silent"]:
                 ended = Event()
                 context.add_callback(ended.set)
@@ -131,28 +129,25 @@ def test_the_callers_own_id_is_kept(guided: RemoteClient, server: ScriptedServer
     assert [attempt.request_ids for attempt in server.attempts[key]] == [("00ff",)] * 2
 
 
-def test_the_first_config_repeats_no_write_that_may_have_been_applied(
-    alone: RemoteClient, server: ScriptedServer
+@pytest.mark.parametrize(
+    ("failure", "code"), [("unavailable", Code.UNAVAILABLE), ("overloaded 1", Code.RESOURCE_EXHAUSTED)]
+)
+def test_the_first_config_repeats_no_write(
+    failure: str, code: Code, alone: RemoteClient, server: ScriptedServer
 ) -> None:
     """It repeats a read."""
-    write, read = SetRequest(key=new_key("unavailable")), GetRequest(key=new_key("unavailable"))
-    assert (alone.call(write).code, len(server.attempts[write.key])) == (Code.UNAVAILABLE, 1)
+    write, read = SetRequest(key=new_key(failure)), GetRequest(key=new_key(failure))
+    assert (alone.call(write).code, len(server.attempts[write.key])) == (code, 1)
     assert (alone.call(read).code, len(server.attempts[read.key])) == (OK, 2)
 
 
-def test_an_oversized_response_is_not_taken_for_a_refusal(alone: RemoteClient, server: ScriptedServer) -> None:
-    """The library itself reports RESOURCE_EXHAUSTED, although the write was applied."""
-    key = new_key("oversized")
-    assert (alone.call(SetRequest(key=key)).code, len(server.attempts[key])) == (Code.RESOURCE_EXHAUSTED, 1)
-
-
-def test_a_refused_write_waits_as_long_as_the_node_says(alone: RemoteClient, server: ScriptedServer) -> None:
+def test_a_refused_write_waits_as_long_as_the_node_says(guided: RemoteClient, server: ScriptedServer) -> None:
     """A negative pause ends the retries."""
     later, never = new_key(f"overloaded {PUSHBACK_MS}"), new_key("overloaded -1")
-    assert alone.call(SetRequest(key=later)).code == OK
+    assert guided.call(SetRequest(key=later)).code == OK
     first, second = server.attempts[later]
     assert second.arrived - first.arrived > 0.95 * PUSHBACK_MS / 1000
-    assert (alone.call(SetRequest(key=never)).code, len(server.attempts[never])) == (Code.RESOURCE_EXHAUSTED, 1)
+    assert (guided.call(SetRequest(key=never)).code, len(server.attempts[never])) == (Code.RESOURCE_EXHAUSTED, 1)
 
 
 @pytest.mark.parametrize(
@@ -185,10 +180,10 @@ def test_nginx_lets_no_write_without_an_id_be_repeated(
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_an_oversized_header_repeats_no_other_write_behind_nginx(
+def test_a_write_is_not_repeated_when_nginx_ends_its_connection(
     language: str, clients: dict[str, StockClient], server: ScriptedServer, tmp_path: Path
 ) -> None:
-    """Beyond its own limit, nginx ends the connection with a code that libraries report as RESOURCE_EXHAUSTED."""
+    """Another call's oversized header gets ENHANCE_YOUR_CALM, which some libraries report as RESOURCE_EXHAUSTED."""
     key = new_key("silent")
     with (
         nginx(server.endpoints, tmp_path) as address,
@@ -197,8 +192,9 @@ def test_an_oversized_header_repeats_no_other_write_behind_nginx(
     ):
         write = pool.submit(alone.call, SetRequest(key=key))
         wait_until(lambda: bool(server.attempts[key]), "the write has arrived")
-        alone.call(GetRequest(key=new_key()), request_id="ff" * 20_000)
-        assert (write.result().code, len(server.attempts[key])) == (Code.DEADLINE_EXCEEDED, 1)
+        alone.call(SetRequest(key=new_key()), request_id="ff" * 20_000)
+        assert write.result().code in {Code.RESOURCE_EXHAUSTED, Code.UNAVAILABLE}
+        assert len(server.attempts[key]) == 1
 
 
 def test_nginx_passes_a_write_on_if_it_cannot_connect(

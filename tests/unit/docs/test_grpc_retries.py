@@ -16,8 +16,8 @@ from ringhold.node.server.methods import BACKUPS, KV, METHODS, QUERIES, SIMPLE, 
 EXAMPLES = ROOT / "examples"
 PYTHON_CHANNEL = EXAMPLES / "python" / "channel.py"
 ALONE, WITH_IDS = "service-config.json", "service-config-with-ids.json"
-NOTHING_APPLIED = {"RESOURCE_EXHAUSTED"}
-TRANSIENT = {"UNAVAILABLE", *NOTHING_APPLIED}
+TRANSIENT = {"UNAVAILABLE", "RESOURCE_EXHAUSTED"}
+"""Neither proves that nothing was applied, because gRPC itself gives both to calls whose connection ends."""
 PAGED_WRITES = {f"{KV}/DeleteRange", f"{KV}/DeleteMatches", f"{QUERIES}/PatchMatches", f"{QUERIES}/DeleteByCriteria"}
 """Their first call changes nothing, and each page token takes effect once."""
 HEADER = "ringhold-request-id"
@@ -54,12 +54,12 @@ def expected_codes(method: Method, config: str) -> set[str]:
         return set()
     if not needs_an_id(method):
         return TRANSIENT
-    return TRANSIENT if method.takes_request_id and config == WITH_IDS else NOTHING_APPLIED
+    return TRANSIENT if method.takes_request_id and config == WITH_IDS else set()
 
 
 @pytest.mark.parametrize("config", [ALONE, WITH_IDS])
 def test_each_method_is_retried_where_that_is_safe(config: str) -> None:
-    """Reads are retried, and a write that may have been applied only with an ID."""
+    """Reads are retried, and a write only with an ID."""
     codes = retried_codes(config)
     assert codes.keys() <= {*METHODS, *map(service_of, METHODS)}, "gRPC ignores a misspelled name"
     found = {name: codes.get(name, codes.get(service_of(name), set())) for name in METHODS}

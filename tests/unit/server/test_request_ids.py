@@ -20,7 +20,6 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.grpc.services import PUSHBACK_KEY, client_services, pushback_ms
 from ringhold.node.server.methods import KV, METHODS, QUERIES, SIMPLE
-from ringhold.node.server.request_ids import OVERLOAD_LASTS_S
 
 HEADER = "ringhold-request-id"
 REPEATED = ("grpc-previous-rpc-attempts", "1")
@@ -148,18 +147,6 @@ async def test_a_write_that_is_repeated_without_an_id_is_served_counted_and_logg
         ((event, fields),) = node.warnings
         assert (event, fields["method"]) == ("write_repeated_without_id", f"{KV}/Increment")
         assert HEADER in fields["remedy"]
-
-
-@virtual_time
-async def test_a_write_that_may_follow_a_refusal_is_not_logged():
-    """The safe service config retries writes without an ID after RESOURCE_EXHAUSTED."""
-    async with gateway_calls() as node:
-        node.dispatcher.count_error(METHODS[f"{KV}/Set"], Overloaded(Reason.OVERLOADED, "busy"))
-        await node.call(f"{SIMPLE}/Set", simple.SetRequest(**SET), REPEATED)
-        assert not node.warnings
-        await pass_time(OVERLOAD_LASTS_S)
-        await node.call(f"{SIMPLE}/Set", simple.SetRequest(**SET), REPEATED)
-        assert node.warnings
 
 
 @pytest.mark.parametrize(
