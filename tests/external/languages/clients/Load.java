@@ -9,6 +9,10 @@ import com.google.protobuf.ByteString;
 import com.google.protobuf.InvalidProtocolBufferException;
 import com.google.protobuf.Message;
 import io.grpc.CallOptions;
+import io.grpc.Channel;
+import io.grpc.ClientCall;
+import io.grpc.ClientInterceptor;
+import io.grpc.ForwardingClientCall.SimpleForwardingClientCall;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
@@ -130,13 +134,28 @@ public final class Load {
     }
   }
 
+  /** Starts all calls of a thread with one Metadata object. That must not give them one request ID. */
+  private static final class ReusedHeaders implements ClientInterceptor {
+    private static final ThreadLocal<Metadata> HEADERS = ThreadLocal.withInitial(Metadata::new);
+
+    @Override
+    public <Q, R> ClientCall<Q, R> interceptCall(MethodDescriptor<Q, R> method, CallOptions options, Channel next) {
+      return new SimpleForwardingClientCall<>(next.newCall(method, options)) {
+        @Override
+        public void start(Listener<R> listener, Metadata headers) {
+          super.start(listener, HEADERS.get());
+        }
+      };
+    }
+  }
+
   private static Message callStore(ManagedChannel channel, String[] words) throws InvalidProtocolBufferException {
     var headers = new Metadata();
     if (words.length > 3) {
       headers.put(Metadata.Key.of("ringhold-request-id", Metadata.ASCII_STRING_MARSHALLER), words[3]);
     }
     var store = DistributedStorageEngineGrpc.newBlockingStub(channel)
-        .withInterceptors(MetadataUtils.newAttachHeadersInterceptor(headers))
+        .withInterceptors(words.length > 3 ? MetadataUtils.newAttachHeadersInterceptor(headers) : new ReusedHeaders())
         .withDeadlineAfter(10, TimeUnit.SECONDS);
     byte[] request = HexFormat.of().parseHex(words[2]);
     return switch (words[1]) {

@@ -60,10 +60,12 @@ public final class Channels {
       return new SimpleForwardingClientCall<>(next.newCall(method, options)) {
         @Override
         public void start(Listener<R> listener, Metadata headers) {
-          if (!headers.containsKey(ID)) {
-            headers.put(ID, UUID.randomUUID().toString());
+          var copy = new Metadata();
+          copy.merge(headers);
+          if (!copy.containsKey(ID)) {
+            copy.put(ID, UUID.randomUUID().toString());
           }
-          super.start(listener, headers);
+          super.start(listener, copy);
         }
       };
     }
