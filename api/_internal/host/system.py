@@ -9,6 +9,7 @@ hiding features. Every command imports this module before it handles signals, so
 import errno
 import os
 import signal
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -152,6 +153,19 @@ def set_mode(descriptor: int, mode: int) -> None:
 def is_broken_pipe(error: OSError) -> bool:
     """Whether a write has failed because the reader of the pipe is gone."""
     return isinstance(error, BrokenPipeError) or (not IS_POSIX and error.errno == errno.EINVAL and not error.filename)
+
+
+def undelivered_bytes(descriptor: int) -> int:
+    """The bytes written to a TCP socket that the other machine has not acknowledged. 0 if the system does not tell."""
+    if not IS_POSIX:
+        return 0
+    import termios
+
+    try:
+        count = fcntl.ioctl(descriptor, termios.TIOCOUTQ, bytes(4))
+    except OSError:  # macOS answers only for terminals
+        return 0
+    return int.from_bytes(count, sys.byteorder)
 
 
 def descriptors_max() -> int:

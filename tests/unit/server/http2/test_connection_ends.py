@@ -1,14 +1,17 @@
 """When the default gRPC server ends a connection: for a renewal, for silence, and at its stop."""
 
 import asyncio
+import socket
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
 from support.call_server import dispatcher_of
 from support.grpc_servers import SERVICE, add_service, echo, echo_all
-from support.http2 import ACK, CLOSED_WINDOWS, DATA, GOAWAY, HEADERS, PING, http_connection
+from support.http2 import ACK, CLOSED_WINDOWS, DATA, GOAWAY, HEADERS, PING, PREFACE, SETTINGS, http_connection
+from support.raw_http2 import frame, request
 
+from ringhold.api.limits import KIB
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http2 import connection
@@ -18,6 +21,7 @@ from ringhold.node.server.methods import KV, METHODS
 
 ECHO, NODE_STREAM, GET = f"/{SERVICE}/Echo", f"/{SERVICE}/EchoAll", f"/{KV}/Get"
 HEALTH_WATCH = "/grpc.health.v1.Health/Watch"
+LARGE = b"x" * 40 * KIB
 PINGS = {"ping_after_s": 0.01, "ping_timeout_s": 0.01}
 
 pytestmark = pytest.mark.timeout(60)
@@ -27,11 +31,15 @@ async def never_answer(_request, _deadline):
     await asyncio.Event().wait()
 
 
+async def large(_request, _context):
+    return LARGE
+
+
 @asynccontextmanager
 async def server_with(**settings):
     server = Http2Server(Http2Config(**settings))
     server.add_generic_rpc_handlers(client_services(dispatcher_of({METHODS[GET[1:]]: never_answer})))
-    add_service(server, unary={"Echo": echo}, stream={"EchoAll": echo_all})
+    add_service(server, unary={"Echo": echo, "Large": large}, stream={"EchoAll": echo_all})
     await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -63,7 +71,7 @@ async def test_a_renewal_lets_calls_finish_and_spares_later_connections():
             await confirm_goaway(old)
             old.message(1, b"late")
             assert (await old.frame_of(DATA)).payload.endswith(b"late")
-            assert GOAWAY not in {frame.kind for frame in await new.sync()}
+            assert GOAWAY not in {each.kind for each in await new.sync()}
 
 
 @pytest.mark.parametrize(
@@ -142,3 +150,26 @@ async def test_the_stop_waits_for_a_client_that_may_not_have_read_a_response(mon
         assert not own.is_dispensable()
         monkeypatch.setattr(connection, "QUIET_S", 0)
         await stopping
+
+
+async def test_the_stop_waits_for_a_response_that_is_still_on_its_way(monkeypatch):
+    """The client is slow, and quiet. If the socket were closed, its next frame would make the system drop the rest."""
+    monkeypatch.setattr(connection, "QUIET_S", 0)
+    monkeypatch.setattr(connection, "GOAWAY_WAIT_S_MAX", 0.01)
+    async with server_with() as served:
+        with socket.socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2 * KIB)
+            client.settimeout(30)
+            client.connect(("127.0.0.1", served.port))
+            await wait_until(lambda: served.connections)
+            (own,) = served.connections
+            own._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 * len(LARGE))
+            client.sendall(PREFACE + frame(SETTINGS, 0, 0, b"") + request(1, f"/{SERVICE}/Large", b""))
+            await wait_until(lambda: own._answered_at > 0)
+            stopping = asyncio.create_task(served.server.stop(3_600))
+            await wait_until(own.done)
+            assert not own.is_dispensable()
+            client.sendall(frame(SETTINGS, ACK, 0, b""))
+            received = await asyncio.to_thread(b"".join, iter(lambda: client.recv(64 * KIB), b""))
+            assert received.count(b"x") >= len(LARGE)
+            await stopping  # although the client keeps its socket open
