@@ -79,6 +79,7 @@ from .router.peer_service import PeerHandler, PeerService, at_once, in_task
 from .router.retries import RetryConfig
 from .runtime.clock import Clock, wall_clock_ms
 from .runtime.events import EventLog
+from .runtime.readiness import DISK_IS_STALLED, IS_CUT_OFF, RULES_ARE_OUTDATED
 from .runtime.supervisor import ErrorHandler, Supervisor
 from .scrub.comparison import ReplicaComparison
 from .scrub.scrubber import Scrubber
@@ -94,10 +95,6 @@ without a leader wait within their deadlines."""
 
 LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
-
-DISK_IS_STALLED = "its disk is stalled"
-IS_CUT_OFF = "it has no connection to a majority of any partition's replicas"
-RULES_ARE_OUTDATED = "it can't confirm its access rules with the leader of the system group"
 
 NodeEvent: TypeAlias = ReportChange | PeerDeparted | GroupsEvent | TopologyReplaced | DiskSpaceEvent | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""

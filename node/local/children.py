@@ -14,6 +14,7 @@ from pathlib import Path
 from ...api._internal.host.durability import FILE_MODE
 from ...api._internal.host.interpreter import node_environment, python_executable
 from ...api._internal.host.system import IS_POSIX
+from ..runtime.readiness import RULES_ARE_OUTDATED
 from ..runtime.signals import exit_text
 
 HOST = "127.0.0.1"
@@ -141,11 +142,15 @@ def reserved_port() -> socket.socket:
 
 
 def is_ready(node: LocalNode) -> bool:
-    """Whether the node serves. It blocks, because a fixture may run inside an event loop."""
+    """Whether the node serves, or only waits for the system group to confirm its access rules.
+
+    A test may restart the voters of that group later, and can't tell which nodes they are. The function blocks, because
+    a fixture may run inside an event loop.
+    """
     try:
         with closing(HTTPConnection(node.http, timeout=PROBE_TIMEOUT_S)) as connection:
             connection.request("GET", "/health/ready")
             with connection.getresponse() as response:
-                return response.status == 200
+                return response.status == 200 or RULES_ARE_OUTDATED.encode() in response.read()
     except (OSError, HTTPException):
         return False

@@ -272,6 +272,18 @@ def test_three_nodes():
     exec(WITHOUT_PYTEST, {})
 
 
+@pytest.mark.exhaustive
+def test_nodes_with_users_restart_in_any_order():
+    """One of the two is the only voter of the system group, and the other refuses all requests without it."""
+    with LocalCluster(2, settings={"replication_factor": 1}) as cluster:
+        with cluster.client(timeout=60) as client:
+            client.admin.create_user("root", roles=["admin"])
+        for name, other in (cluster.names, reversed(cluster.names)):
+            cluster.kill(other)
+            cluster.restart(name)
+        assert any("access_rules_outdated" in cluster.log(name) for name in cluster.names)
+
+
 @pytest.mark.long
 def test_a_reset_removes_quotas_and_brings_back_the_filter_of_an_index():
     """Also if an index that differs only in its filter has taken the name."""
