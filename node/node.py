@@ -484,7 +484,8 @@ class RunningNode:
         described.catching_up.update(self._catching_up.applied_indexes_behind())
         for led in described.led_groups:
             led.voters_behind.update(self._catching_up.voters_behind(led.group))
-        described.has_outdated_rules = self.is_ready and not self.topology_contact.are_rules_current()
+        if self.is_ready:
+            described.has_outdated_rules = not self.topology_contact.are_rules_current()
         described.clock_skew_s = self._clock_skew.skew_s()
         described.stop_phase = self.stop_guard.phase()
         described.copies.extend(self.snapshots.installer.copies())

@@ -244,7 +244,9 @@ def system_group_problems(report: ClusterReport) -> Iterator[Problem]:
     refusal = f"{refuse} all requests for data, because the system group does not confirm the access rules"
     refusal += f": {listed(refusing)}"
     if SYSTEM_GROUP not in report.led:
-        health = NOT_SERVING if refusing else DEGRADED  # no node can renew its lease, even if its release does not tell
+        # Without a leader no lease is renewed, so a node that does not report its lease is taken to refuse, too.
+        is_any_serving = any(map(has_current_rules, report.descriptions.values()))
+        health = NOT_SERVING if refusing and not is_any_serving else DEGRADED
         if refusing:
             yield health, "RULES_OUTDATED", refusal
         leaderless = "the system group has no leader: the cluster can't be changed"
@@ -252,6 +254,10 @@ def system_group_problems(report: ClusterReport) -> Iterator[Problem]:
     elif refusing:
         health = NOT_SERVING if len(refusing) == len(report.descriptions) else DEGRADED
         yield health, "RULES_OUTDATED", f"{refusal} ({system_voters_text(report)})"
+
+
+def has_current_rules(described: DescribeReply) -> bool:
+    return described.HasField("has_outdated_rules") and not described.has_outdated_rules
 
 
 def system_voters_text(report: ClusterReport) -> str:

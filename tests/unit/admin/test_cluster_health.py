@@ -48,6 +48,8 @@ class Case:
     replicas: int = 3
     outdated: str = ""
     """The nodes that can't confirm their access rules."""
+    earlier: str = ""
+    """The nodes whose release does not report that."""
 
 
 def report_of(case: Case) -> ClusterReport:
@@ -56,7 +58,7 @@ def report_of(case: Case) -> ClusterReport:
     descriptions = {
         node: DescribeReply(
             led_groups=led if node == answering[0] else [],
-            has_outdated_rules=node in case.outdated,
+            has_outdated_rules=None if node in case.earlier else node in case.outdated,
             leadership_blockers=[case.blockers[node]] if node in case.blockers else [],
             unhealthy_replicas=[
                 UnhealthyReplica(group=at, status=why) for at, why in case.unhealthy.get(node, {}).items()
@@ -140,6 +142,13 @@ CASES = {
         unreachable="bc",
         leaderless=[0],
         outdated="ad",
+        earlier="e",
+    ),
+    "an election of the system group, while only one node is without its access rules": Case(
+        DEGRADED,
+        [("RULES_OUTDATED", f"1 node refuses {REFUSAL}: name-c"), ("NO_SYSTEM_LEADER", f"{LEADERLESS} ({VOTERS})")],
+        leaderless=[0],
+        outdated="c",
     ),
     "one node without its access rules": Case(
         DEGRADED, [("RULES_OUTDATED", f"1 node refuses {REFUSAL}: name-c ({VOTERS})")], outdated="c"
