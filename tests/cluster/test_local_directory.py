@@ -30,7 +30,7 @@ from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavaila
 from ringhold.api._internal.host.installation import PACKAGE
 from ringhold.api._internal.host.interpreter import python_executable
 from ringhold.api._internal.local.directories import NodeHandle
-from ringhold.api._internal.local.locks import is_locked
+from ringhold.api._internal.local.locks import CLIENTS_FILE, GATE_FILE, LOG_FILE, is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.gossip.http import PATH_PREFIX
@@ -44,6 +44,17 @@ from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.opening import open_engine
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guide" / "local.md"
+
+HANGING_STOP = """
+import pathlib, sys, threading
+from ringhold.node.local import lifetime
+
+lifetime.STOP_TIMEOUT_S = 0
+node = lifetime.Lifetime(pathlib.Path(sys.argv[1]))
+node.stop_with(lambda: None)
+node.start()
+threading.Event().wait()
+"""
 
 COUNTER = """
 import sys
@@ -388,6 +399,22 @@ def test_a_directory_opens_after_a_move_and_without_its_file_modes(tmp_path: Pat
             assert new.increment("n") == 2
             wait_until_stopped(tmp_path / "old")
             assert new.increment("n") == 3
+
+
+@pytest.mark.long
+def test_the_last_line_says_that_the_directory_was_moved(tmp_path: Path) -> None:
+    with Client.local(tmp_path / "old", timeout=60):
+        path = (tmp_path / "old").rename(tmp_path / "new")
+        wait_until_stopped(tmp_path / "old")
+    assert "was moved or deleted" in (path / LOG_FILE).read_text().splitlines()[-1]
+
+
+def test_the_last_line_says_that_an_unused_node_did_not_stop(tmp_path: Path) -> None:
+    for name in (GATE_FILE, CLIENTS_FILE):
+        (tmp_path / name).touch()
+    command = [sys.executable, "-c", HANGING_STOP, tmp_path]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert (ended.returncode, ended.stderr) == (1, "the node has no clients, but did not stop in 0 s\n")
 
 
 @pytest.mark.long

@@ -285,6 +285,17 @@ def test_a_process_that_hangs_is_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
+def test_the_last_line_names_a_process_that_hung_during_the_stop(tmp_path: Path) -> None:
+    (a,) = machines(tmp_path, "a", 2)
+    with running_nodes([a]):
+        wait_until(lambda: a.http_status("/health/caught-up") == 200, "the machine has caught up")
+        os.kill(pids_of(a, 2)[0], signal.SIGSTOP)
+        os.kill(a.process.pid, signal.SIGTERM)
+        assert a.wait(PROGRESS_TIMEOUT_S) == 1
+    assert re.search("processes_stopped process=2 .*it did not respond, and was killed", a.output.splitlines()[-1])
+
+
+@pytest.mark.exhaustive
 def test_the_only_machine_stops_although_it_cannot_leave(tmp_path: Path) -> None:
     """One process may leave, and would wait for ever to copy its replicas to the other, which is refused and stops."""
     (a,) = machines(tmp_path, "a", 2, "--on-sigterm", "leave", "--replication-factor", "1")
