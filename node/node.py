@@ -308,6 +308,8 @@ class RunningNode:
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         self._clock_skew = ClockSkew(
+            name=self.settings.node.name,
+            name_of=self.topology_store.node_name,
             acknowledged_sent_at=replication.liveness.acknowledged_heartbeat_sent_at,
             live_peers=replication.liveness.live_peers,
             wall_clock_ms=self._parts.wall_clock_ms,

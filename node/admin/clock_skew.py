@@ -5,13 +5,15 @@ its clock at some moment of that round trip, so the *offset* between the two clo
 length (Cristian, 1989). Only the part that no delay can explain counts, so a slow link or a pause is never a skew.
 
 An offset does not tell which of two clocks is wrong. The *skew* of this node is therefore its offset from the median of
-all clocks. See docs/operate/troubleshoot.md, "A clock is wrong".
+all clocks. The processes of a machine share a clock, which counts once.
+See docs/operate/troubleshoot.md, "A clock is wrong".
 """
 
 from collections.abc import Callable, Iterable
 from statistics import median_high, median_low
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ...ring.node import first_process_name
 from ..raft.support import DRIFT_MAX
 from ..runtime.clock import Clock
 
@@ -20,17 +22,21 @@ class ClockSkew:
     """A `HeartbeatRider` that compares wall clocks. Peers of releases up to 0.7.0 send none, and are left out.
 
     `acknowledged_sent_at(peer, heartbeat)` returns when this node sent the heartbeat that this one acknowledges, or
-    None if that is unknown.
+    None if that is unknown. `name` is the name of this node, and `name_of(peer)` that of a peer.
     """
 
     def __init__(
         self,
         *,
+        name: str,
+        name_of: Callable[[str], str],
         acknowledged_sent_at: Callable[[str, Heartbeat], float | None],
         live_peers: Callable[[], Iterable[str]],
         wall_clock_ms: Callable[[], int],
         clock: Clock,
     ) -> None:
+        self._machine = first_process_name(name)
+        self._name_of = name_of
         self._acknowledged_sent_at = acknowledged_sent_at
         self._live_peers = live_peers
         self._wall_clock_ms = wall_clock_ms
@@ -51,8 +57,11 @@ class ClockSkew:
         self._offsets_s[peer_id] = proven_offset_s(difference_s, round_trip_s)
 
     def skew_s(self) -> float:
-        """How far this node's clock is ahead of the median of the live nodes; negative if it is behind."""
-        return skew_from_median_s(self._offsets_s[peer] for peer in self._live_peers() if peer in self._offsets_s)
+        """How far this node's clock is ahead of the median of the live machines; negative if it is behind."""
+        peers = [peer for peer in self._live_peers() if peer in self._offsets_s]
+        by_machine = {first_process_name(self._name_of(peer)): self._offsets_s[peer] for peer in peers}
+        by_machine.pop(self._machine, None)
+        return skew_from_median_s(by_machine.values())
 
 
 def proven_offset_s(difference_s: float, round_trip_s: float) -> float:
@@ -71,7 +80,7 @@ def proven_offset_s(difference_s: float, round_trip_s: float) -> float:
 def skew_from_median_s(offsets_s: Iterable[float]) -> float:
     """The offset of the own clock from the median of all, given its offsets from the others.
 
-    If two halves of the nodes disagree, either may be wrong, so both have a skew.
+    If two halves of the machines disagree, either may be wrong, so both have a skew.
 
     >>> skew_from_median_s([0, -60]), skew_from_median_s([60, 60]), skew_from_median_s([-60]), skew_from_median_s([])
     (0, 60, -60, 0)

@@ -196,9 +196,7 @@ class NodeCollector:
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         is_ready = not self._node.reason_not_ready()
         yield gauge("ringhold_ready", "1 if the node is ready, as `/health/ready` reports it.", int(is_ready))
-        skew = (
-            "How far the node's wall clock is ahead of the median of all nodes. Tokens and certificates expire by it."
-        )
+        skew = "How far the node's wall clock is ahead of the median of all machines. Credentials expire by it."
         yield gauge("ringhold_clock_skew_seconds", skew, described.clock_skew_s)
         if described.HasField("certificate_expires_in_s"):
             expiry = "Time until the certificate of this node expires."

@@ -1,5 +1,6 @@
 """A node compares its wall clock with those in the heartbeats of its peers."""
 
+from collections.abc import Sequence
 from types import SimpleNamespace
 
 import pytest
@@ -11,8 +12,10 @@ NOW_S = 1_800_000_000
 HOUR_S = 3_600
 
 
-def clock_skew(round_trip_s: float | None = 0, live: str = "ab") -> ClockSkew:
+def clock_skew(round_trip_s: float | None = 0, live: Sequence[str] = "ab") -> ClockSkew:
     return ClockSkew(
+        name="own~2",
+        name_of=str,
         acknowledged_sent_at=lambda *_: None if round_trip_s is None else 100 - round_trip_s,
         live_peers=lambda: live,
         wall_clock_ms=lambda: NOW_S * 1000,
@@ -36,6 +39,17 @@ def test_a_slow_link_is_no_skew_and_hides_none(delay_s: int) -> None:
 
 def test_a_heartbeat_of_unknown_age_proves_nothing() -> None:
     assert hear(clock_skew(None), a=HOUR_S, b=HOUR_S) == 0
+
+
+@pytest.mark.parametrize(
+    ("seconds_behind", "skew_s"),
+    [
+        ({"a": HOUR_S, "a~2": HOUR_S, "a~3": HOUR_S, "b": 0}, 0),
+        ({"own": 0, "own~3": 0, "a": HOUR_S, "b": HOUR_S}, HOUR_S),
+    ],
+)
+def test_a_machine_counts_once_however_many_processes_it_has(seconds_behind: dict[str, int], skew_s: int) -> None:
+    assert hear(clock_skew(live=list(seconds_behind)), **seconds_behind) == skew_s
 
 
 def test_a_dead_peer_is_left_out() -> None:
