@@ -1,15 +1,22 @@
-"""How a command gets into the log of a group that this node leads, and why it may be rejected.
+"""Puts commands into the log of a group that this node leads, or rejects them.
 
-A client's command passes these steps in turn. The node's own commands begin at the last one.
+A command normally goes into the log as its gateway sent it. `propose_request` passes it to `_propose_unlocked`, then to
+`_propose_as_sent`, and finally to `propose`, which checks leadership, disk space and load, and queues it for the write
+loop. The caller gets a future, which has the outcome once the command is committed and applied.
 
-* `propose_request` lets it wait for keys that transactions have locked (lock_queues.py).
-* `_propose_unlocked` has it prepared if necessary (preparations.py). `_prepare` computes its *additions*, such as
-  index entries and the results of patches, and wraps it with them and with the *stamp* of the index catalog.
-* `_propose_logged` takes the final bytes, and works out their anchor, cost and urgency.
-* `propose` checks leadership, disk space and load, and queues the bytes in the replica.
+Two things can come in between:
 
-Commands from another node are checked in slices, but one request's commands are then proposed without a pause, which
-preserves their order. The steps of transactions never wait for a checking slice.
+* A transaction has locked one of the command's keys. The command then waits in a queue (lock_queues.py).
+* The command must be *prepared*. Replicas never parse JSON, so the leader computes the entries of declared indexes and
+  the results of patches, and also marks the writes that exceed a quota. `_prepare` logs these *additions* together with
+  the command, and with the *stamp* that names the version of the index catalog. Replicas reject a command whose stamp
+  is outdated, and the gateway then sends it again.
+
+To compute a patch, the leader *rehearses* it: it runs it in memory, on the row that it expects once its pending
+commands are applied. For some time afterwards the key is *followed*, which means that other writes to it are rehearsed
+too (predictions.py).
+
+The node's own commands, such as those that expire records, need none of this and call `propose` directly.
 """
 
 import asyncio
@@ -94,15 +101,29 @@ class ProposalLimits(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """What a client's command adds to a proposal: the id of its retries, and how far its anchor may be ahead.
+    """What `propose` must know about a client's command, beyond its bytes.
 
-    `needed_claims` are the effects of its verdict NEEDS_CLAIMS, if the leader foresees that.
+    `command_id` identifies a retry of a prepared command, whose logged bytes may differ. `ahead_ms_max` is how far its
+    anchor may be ahead of the log time. `needed_claims` is set if the leader sees that the command gives a record a new
+    value in a unique index, and lists those values. `is_foreground` makes background work yield to the command.
     """
 
     command_id: CommandId | None = None
     ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
     needed_claims: bytes | None = None
     is_foreground: bool = False
+
+
+class Rehearsed(NamedTuple):
+    """The result of rehearsing a command.
+
+    `patch_results` are the additions that its patches need. `followed` are its operations on followed keys, with all
+    their additions. For a command with patches, those are all of its operations.
+    """
+
+    patch_results: list[Addition]
+    followed: Sequence[Operation]
+    rehearsal: Rehearsal
 
 
 NODE_ORIGIN = Origin()
@@ -156,76 +177,69 @@ class Proposals:
         after: Command | ParsedCommand | None = None,
         timeout_s: float = 0.0,
     ) -> asyncio.Future[Applied]:
-        """Propose the command of a client's request; `encoded` is its encoding. See `propose`.
+        """Propose the command of a client's request, and return the future of its outcome. Raises as `propose`.
 
-        It is applied only if the command `after` has an outcome by then. Otherwise its verdict is OTHER_BASE.
-        If its keys are locked, it waits for most of `timeout_s`. Then the future raises KeysLocked.
+        `encoded` is the command's encoding. If its keys are locked, it waits for most of `timeout_s`, and then the
+        future raises KeysLocked.
+
+        `after` is the command before it in an ordered batch. This one is applied only if that one has an outcome by
+        then. Otherwise its verdict is OTHER_BASE, and the gateway sends it again.
         """
         machine = self._replica_set.state_machines.get(group)
-        meets_locks = machine is not None and (machine.state.prepared_parts or group in self.lock_queues.by_group)
-        if command.step is None and not meets_locks:
+        has_locks = machine is not None and (machine.state.prepared_parts or group in self.lock_queues.by_group)
+        if command.step is None and not has_locks:
             return self._propose_unlocked(group, command, encoded, after)
-        parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
+
+        # The command is a step of a transaction, or may have to wait for one.
+        parsed = as_parsed(command, encoded)
         if parsed.step is not None and parsed.step_kind in ENDING_KINDS:
             self.preparations.dismiss(group, parsed.step.attempt)
-        if parsed.step is not None and parsed.is_resolve:  # whatever its anchor, because keys are locked until then
+        if parsed.step is not None and parsed.is_resolve:
             propose = partial(self._propose_settling, group, parsed, encoded)
         else:
             propose = partial(self._propose_unlocked, group, parsed, encoded, after)
         return self.lock_queues.submit(group, parsed, len(encoded), propose, timeout_s)
 
-    def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
-        """Whether a command that was just proposed may be left without an outcome, while the next one gets one."""
-        if command.owner is not None:
-            return True  # at the least, it may find the table of outcomes full
-        # Its gateway knows only feature level 1, at which no command names a predecessor. These show a higher level.
-        if group in self.preparations.by_group:
-            return True
-        state = self._replica_set.state_machines[group].state
-        return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
-
-    def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
-        """Propose a step that *resolves* an earlier one: it returns that one's outcome, or rules it out for good."""
-        machine = self._replica_set.state_machines[group]
-        assert isinstance(machine, RecordStateMachine), "the queue of locks has taken a step for the system group"
-        machine.expect(command)
-        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
-        return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
-
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
     ) -> asyncio.Future[Applied]:
-        """Propose a command that no lock holds up: now, or when it has been prepared."""
+        """Propose a command that no lock holds up: as it was sent, or when it has been prepared."""
         machine = self._replica_set.state_machines.get(group)
         if not isinstance(machine, RecordStateMachine) or not self._replicas[group].is_leader:
             return self._propose_logged(group, command, encoded, ())  # nothing to prepare, or it raises NotLeader
-        is_predicted = command.has_patches or after is not None
-        if is_predicted or self._predictions.followed:
-            command = command if isinstance(command, ParsedCommand) else parse_command(encoded)
-            is_predicted = is_predicted or bool(self._predictions.followed_among(group, command.operations))
-        keeps_order = is_predicted
-        if not keeps_order and group in self.preparations.by_group and isinstance(command, ParsedCommand):
-            # A waiting command would meet the locks of a part that overtakes it, and begin anew.
-            keeps_order = command.step_kind == "prepare" and self.preparations.names_any(group, wanted_locks(command))
-        is_limited = self.full_quotas is not None and self.full_quotas.concern(command)
+
+        needs_rehearsal = command.has_patches or after is not None
+        if needs_rehearsal or self._predictions.followed:
+            command = as_parsed(command, encoded)
+            needs_rehearsal = needs_rehearsal or bool(self._predictions.followed_among(group, command.operations))
+        others_wait = group in self.preparations.by_group
+        must_keep_order = needs_rehearsal or (others_wait and self._would_lock_waiting_keys(group, command))
+        may_exceed_quota = self.full_quotas is not None and self.full_quotas.concern(command)
+        needs_index_entries = machine.state.catalog_stamp and command.operations
+        if not (needs_index_entries or may_exceed_quota or must_keep_order):
+            return self._propose_as_sent(group, machine, command, encoded)
+
+        parsed = as_parsed(command, encoded)
+        steps = self._prepare(group, machine, parsed, encoded, after, needs_rehearsal=needs_rehearsal)
+        attempt = b"" if parsed.step is None else parsed.step.attempt
+        command_id = (group, xxh3_64_digest(encoded))
+        preparation = CommandPreparation(command_id, len(encoded), parsed.operations, steps, attempt)
+        return self.preparations.start(preparation, keeps_order=must_keep_order)
+
+    def _propose_as_sent(
+        self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
+    ) -> asyncio.Future[Applied]:
+        """Propose a command without additions. It gets only the catalog's stamp, if there are declared indexes."""
         stamp = machine.state.catalog_stamp
-        needs_entries = stamp and command.operations  # those of the declared indexes
-        if keeps_order or is_limited or needs_entries:
-            parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
-            steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
-            attempt = b"" if parsed.step is None else parsed.step.attempt
-            preparation = CommandPreparation(
-                (group, xxh3_64_digest(encoded)), len(encoded), parsed.operations, steps, attempt
-            )
-            return self.preparations.start(preparation, keeps_order=keeps_order)
         logged = wrap_command(encoded, stamp, ()) if stamp else encoded
-        if isinstance(command, ParsedCommand):
-            if command.step is not None:
-                machine.expect(replace(command, catalog_stamp=stamp, logged=logged) if stamp else command)
-            return self._propose_logged(group, command, logged, command.operations)
-        if len(encoded) <= SMALL_COMMAND_BYTES_MAX:
-            return self._propose_logged(group, command, logged, ())
-        return self._propose_logged(group, command, logged, parse_operations(command.operations))
+        if isinstance(command, Command):  # from this node's gateway, so nobody has parsed it
+            is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX
+            return self._propose_logged(
+                group, command, logged, () if is_small else parse_operations(command.operations)
+            )
+        if command.step is not None:  # saves parsing it again when it is applied
+            machine.expect(replace(command, catalog_stamp=stamp, logged=logged) if stamp else command)
+        return self._propose_logged(group, command, logged, command.operations)
 
     def _propose_logged(
         self,
@@ -236,7 +250,10 @@ class Proposals:
         command_id: CommandId | None = None,
         needed_claims: bytes | None = None,
     ) -> asyncio.Future[Applied]:
-        """Propose a command as it is `logged`. Its cost follows from `operations`, which have their additions."""
+        """Propose the final bytes of a client's command, `logged`, with the anchor, urgency and cost that it has.
+
+        The cost follows from `operations`, which include their additions. Without them, it is the command's size.
+        """
         anchor_ms = command.anchor_ms
         if command.is_resolve and (replica := self._replicas.get(group)) is not None:
             # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
@@ -256,11 +273,92 @@ class Proposals:
             stored_bytes=cost_of(logged, operations).stored if operations else 0,
         )
 
-    def _after_damage(self, group: int, error: Damaged) -> Exception:
-        """Begin the repair of the replica if there is another copy. Returns the error for the command."""
-        if self._replica_set.rebuild_from_peers(group, str(error)):
-            return self._replica_set.not_leader(group)
-        return only_copy_damaged(group, error)
+    def propose(
+        self,
+        group: int,
+        command: bytes,
+        anchor_ms: int,
+        mutations: int = 1,
+        *,
+        origin: Origin = NODE_ORIGIN,
+        is_urgent: bool = False,
+        stored_bytes: int = 0,
+    ) -> asyncio.Future[Applied]:
+        """Propose a command. The future returns its outcome when the command is committed and applied.
+
+        If the same command is already pending here, it is not appended again. The future then has the same outcome.
+        It is known by its bytes, or else by `origin.command_id`.
+
+        `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
+        those of the system group: they may admit the node that brings space. An urgent command is not rejected for
+        slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
+
+        A command with `origin.needed_claims` is admitted like any other, but not logged. It gets the verdict
+        NEEDS_CLAIMS, after which its gateway repeats it as a transaction. That verdict changes and promises nothing, so
+        it does no harm if the log would have given another.
+
+        Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
+        The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
+        """
+        if self._admission.is_closed:
+            raise Unavailable(Reason.DRAINING, "this node is stopping")
+        replica = self._replicas.get(group)
+        if replica is None or not replica.is_leader or not replica.is_healthy:
+            raise self._replica_set.not_leader(group)
+        command_id = origin.command_id or (group, xxh3_64_digest(command))
+        repeated = self._admission.repeat(command_id)
+        if repeated is not None:
+            return repeated
+
+        stored_bytes = stored_bytes or len(command)
+        if group != SYSTEM_GROUP:
+            self._check_disk_space(replica, command, stored_bytes)
+        if self._write_loop.refuses_commands and group != SYSTEM_GROUP and not is_urgent:
+            reason = "the storage engine is written to faster than it can compact its files"
+            raise Overloaded(Reason.OVERLOADED, reason, {"retry_after_ms": "200"})
+        now = self._clock.now()
+        log_time_ms = replica.log_time_ms(now)
+        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
+            raise AnchorOutOfRange(log_time_ms)
+        pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
+        pending.is_foreground = origin.is_foreground
+
+        if origin.needed_claims is None and group not in self.holds.by_group:
+            replica.propose(command, pending, mutations)
+            self._write_loop.schedule(group)
+        elif origin.needed_claims is None:  # a backup holds back the group's commands for a moment (holds.py)
+            self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
+        else:
+            verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=origin.needed_claims)
+            # Not at once: callers take a future that is done already for a rejection.
+            complete = partial(self._admission.complete, pending, Applied(verdict, replica.term, log_time_ms))
+            asyncio.get_running_loop().call_soon(complete)
+        return pending.future
+
+    def _check_disk_space(self, replica: Replica[PendingCommand], command: bytes, stored_bytes: int) -> None:
+        """Raise Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
+        if self._support.is_disk_full or self._support.full_disks:
+            try:
+                self._disks.check(replica, command, self._clock.now())
+            except Damaged as error:
+                raise self._after_damage(replica.group, error) from error
+        reserve, pending_bytes = self._admission.reserve, self._admission.pending_bytes
+        has_room = self._support.is_disk_full or reserve.admits(pending_bytes + stored_bytes)
+        if not has_room and must_fit_above_reserve(command):
+            # The estimates for other commands are too high, and the next check of the device replaces them.
+            is_temporary = reserve.would_admit_alone(stored_bytes)
+            raise disk_full_error("the leader's disk has no room for this request", is_temporary=is_temporary)
+
+    # Preparing a command
+
+    def _would_lock_waiting_keys(self, group: int, command: Command | ParsedCommand) -> bool:
+        """Whether a command is the part of a transaction, and locks a key of a command that waits to be prepared.
+
+        It must not overtake that command, which would then meet the lock and have to start again.
+        """
+        if not isinstance(command, ParsedCommand) or command.step_kind != "prepare":
+            return False
+        return self.preparations.names_any(group, wanted_locks(command))
 
     def _prepare(
         self,
@@ -270,49 +368,57 @@ class Proposals:
         encoded: bytes,
         after: Command | ParsedCommand | None,
         *,
-        is_predicted: bool,
+        needs_rehearsal: bool,
     ) -> Steps:
-        """Propose a command with its additions, for the applied catalog. Under a later one, replicas reject it (P15).
+        """Compute the additions of a command, and propose it with them.
 
-        `is_predicted`: it has patches, must follow a command, or changes what the next patch is computed from.
+        This is a generator, which yields whenever it has done some work, so that preparations.py can pause it. The
+        additions are those of the catalog that is applied now. Under a later one, replicas reject the command (P15).
         """
-        # A repetition is known by what was sent: computed again, it would build on its own pending result.
+        # A retry is recognized by what was sent. If it were computed again, it would build on its own pending result.
         stamp = machine.state.catalog_stamp
         command_id = (group, xxh3_64_digest(encoded, stamp))
         if (repeated := self._admission.repeat(command_id)) is not None:
             return repeated
         if command.has_patches and self._predictions.is_full(group):
             raise Overloaded(Reason.OVERLOADED, "too many patches wait for their commit", {"retry_after_ms": "50"})
+
         deriver: Deriver | None = None
         additions: list[Addition] = []
-        rehearsal: Rehearsal | None = None
+        rehearsed: Rehearsed | None = None
         needed_claims: bytes | None = None
         try:
+            # 1. Index entries: derive those of the declared indexes from each value.
             if stamp:
                 deriver, declared = machine.indexes.derivation(self._replica_set.engine)
                 additions = yield from additions_to(command.operations, deriver, declared)
             operations: Sequence[Operation] = yield from with_additions(command.operations, additions)
+
+            # 2. Quotas: replace each write that would exceed one by its refusal.
             if self.full_quotas is not None:
                 read = self._expected_rows(group, machine)
                 operations, additions = yield from self.full_quotas.refuse(operations, additions, read)
             size = len(encoded) + sum([len(added) for _, _, added in additions])
-            if is_predicted:
-                results, followed, rehearsal = yield from self._rehearse(
-                    group, machine, command, operations, deriver, size
-                )
-                additions = sorted(additions + results)
-                operations = followed if command.has_patches else operations
-            elif additions and size <= FORESEEN_BYTES_MAX:
+
+            # 3. Patches: compute their results, or note what this command leaves for the next patch.
+            if needs_rehearsal:
+                rehearsed = yield from self._rehearse(group, machine, command, operations, deriver, size)
+                additions = sorted(additions + rehearsed.patch_results)
+                operations = rehearsed.followed if command.has_patches else operations
+
+            # 4. Claims: a new value in a unique index needs a transaction. Saying so now saves the gateway a commit.
+            if additions and not needs_rehearsal and size <= FORESEEN_BYTES_MAX:
                 needed_claims = machine.foresee_claims(command, operations, self._replica_set.engine)
         except Damaged as error:
             raise self._after_damage(group, error) from error
+
         if after is not None or is_transaction(command.operations):
             additions += self._command_level_additions(command, after)
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
         outcome = self._propose_logged(group, command, logged, operations, command_id, needed_claims)
-        if rehearsal is not None:
-            is_part = command.step_kind == "prepare"  # it changes no record yet
-            self._predictions.add(command_id, () if is_part else followed, rehearsal)
+        if rehearsed is not None:
+            is_part = command.step_kind == "prepare"  # it only locks its keys, and changes no record yet
+            self._predictions.add(command_id, () if is_part else rehearsed.followed, rehearsed.rehearsal)
             self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
@@ -339,8 +445,8 @@ class Proposals:
         operations: Sequence[Operation],
         deriver: Deriver | None,
         size: int,
-    ) -> Sliced[tuple[list[Addition], Sequence[Operation], Rehearsal]]:
-        """The results of the patches, the followed operations with them, and their rehearsal. Raises Damaged.
+    ) -> Sliced[Rehearsed]:
+        """Run a command in memory, on the rows that are expected after the pending commands. Raises Damaged.
 
         `operations` are those of the command with their derived entries, and `size` is its size with these.
         """
@@ -351,7 +457,7 @@ class Proposals:
             followed = predictions.followed_among(group, operations)
             rehearsal = Rehearsal(read=read, revision=revision, step=command.step)
             yield from rehearsal.run(followed)
-            return [], followed, rehearsal
+            return Rehearsed([], followed, rehearsal)
         predictions.follow(group, operations)
         patching = PatchingRehearsal(
             read=read,
@@ -364,84 +470,50 @@ class Proposals:
         )
         unique_names = machine.indexes.outline(self._replica_set.engine).unique_names_by_prefix if deriver else None
         results = yield from patching.compute(operations, unique_names)
-        return results, (yield from with_additions(operations, results)), patching
+        with_results = yield from with_additions(operations, results)
+        return Rehearsed(results, with_results, patching)
 
-    def propose(
-        self,
-        group: int,
-        command: bytes,
-        anchor_ms: int,
-        mutations: int = 1,
-        *,
-        origin: Origin = NODE_ORIGIN,
-        is_urgent: bool = False,
-        stored_bytes: int = 0,
-    ) -> asyncio.Future[Applied]:
-        """Propose a command. The future returns its outcome when the command is committed and applied.
+    # Rare cases
 
-        If the same command is already pending here, it is not appended again. The future then has the same outcome.
-        It is known by its bytes, or else by `origin.command_id`.
+    def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
+        """Whether a command that was just proposed may be left without an outcome, while the next one gets one.
 
-        `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
-        those of the system group: they may admit the node that brings space. An urgent command is not rejected for
-        slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
-
-        A command with `origin.needed_claims` is admitted like any other, and then gets its verdict without an entry.
-        NEEDS_CLAIMS changes and promises nothing, so it does no harm if the log would have given another verdict.
-
-        Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
-        The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
+        In an ordered batch, the next command must then name it as its predecessor (`after`).
         """
-        if self._admission.is_closed:
-            raise Unavailable(Reason.DRAINING, "this node is stopping")
-        replica = self._replicas.get(group)
-        if replica is None or not replica.is_leader or not replica.is_healthy:
-            raise self._replica_set.not_leader(group)
-        command_id = origin.command_id or (group, xxh3_64_digest(command))
-        repeated = self._admission.repeat(command_id)
-        if repeated is not None:
-            return repeated
-        stored_bytes = stored_bytes or len(command)
-        if group != SYSTEM_GROUP:
-            self._check_disk_space(replica, command, stored_bytes)
-        if self._write_loop.refuses_commands and group != SYSTEM_GROUP and not is_urgent:
-            reason = "the storage engine is written to faster than it can compact its files"
-            raise Overloaded(Reason.OVERLOADED, reason, {"retry_after_ms": "200"})
-        now = self._clock.now()
-        log_time_ms = replica.log_time_ms(now)
-        if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
-            raise AnchorOutOfRange(log_time_ms)
-        pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
-        pending.is_foreground = origin.is_foreground
-        if origin.needed_claims is not None:
-            verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=origin.needed_claims)
-            # Not at once: callers take a future that is done already for a rejection.
-            complete = partial(self._admission.complete, pending, Applied(verdict, replica.term, log_time_ms))
-            asyncio.get_running_loop().call_soon(complete)
-        elif group in self.holds.by_group:
-            self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
-        else:
-            replica.propose(command, pending, mutations)
-            self._write_loop.schedule(group)
-        return pending.future
+        if command.owner is not None:
+            return True  # at the least, it may find the table of outcomes full
+        # A command without an owner comes from a gateway at feature level 1, at which no command may name a
+        # predecessor. Each of the following shows that the cluster has a higher level by now.
+        if group in self.preparations.by_group:
+            return True
+        state = self._replica_set.state_machines[group].state
+        return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
-    def _check_disk_space(self, replica: Replica[PendingCommand], command: bytes, stored_bytes: int) -> None:
-        """Raise Overloaded (DISK_FULL) unless the disks have room for the command, or it needs none."""
-        if self._support.is_disk_full or self._support.full_disks:
-            try:
-                self._disks.check(replica, command, self._clock.now())
-            except Damaged as error:
-                raise self._after_damage(replica.group, error) from error
-        reserve, pending_bytes = self._admission.reserve, self._admission.pending_bytes
-        has_room = self._support.is_disk_full or reserve.admits(pending_bytes + stored_bytes)
-        if not has_room and must_fit_above_reserve(command):
-            # The estimates for other commands are too high, and the next check of the device replaces them.
-            is_temporary = reserve.would_admit_alone(stored_bytes)
-            raise disk_full_error("the leader's disk has no room for this request", is_temporary=is_temporary)
+    def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
+        """Propose a transaction's step that returns the outcome of an earlier step, or rules that step out for good.
+
+        It is accepted whatever its anchor is, because keys stay locked until it is applied.
+        """
+        machine = self._replica_set.state_machines[group]
+        assert isinstance(machine, RecordStateMachine), "the queue of locks has taken a step for the system group"
+        machine.expect(command)
+        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
+        return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
+
+    def _after_damage(self, group: int, error: Damaged) -> Exception:
+        """Begin the repair of the replica if there is another copy. Returns the error for the command."""
+        if self._replica_set.rebuild_from_peers(group, str(error)):
+            return self._replica_set.not_leader(group)
+        return only_copy_damaged(group, error)
+
+
+def as_parsed(command: Command | ParsedCommand, encoded: bytes) -> ParsedCommand:
+    """A command from another node was parsed when it arrived. One from this node's gateway is parsed only if needed."""
+    return command if isinstance(command, ParsedCommand) else parse_command(encoded)
 
 
 def is_foreground(command: Command | ParsedCommand) -> bool:
-    """Whether the pacer watches the command. A build must not mistake its own commands for those of clients.
+    """Whether a command is a client's. Index builds slow down when those get slow, and must not count their own.
 
     Of the steps of a transaction, only the decision has the request id that tells them apart.
     """
@@ -451,6 +523,7 @@ def is_foreground(command: Command | ParsedCommand) -> bool:
 
 
 def with_additions(operations: Sequence[Operation], additions: Sequence[Addition]) -> Sliced[list[Operation]]:
+    """The operations as replicas will apply them, with their additions merged in."""
     completed = list(operations)
     for position, kind, added in additions:
         operation_kind, key, content = completed[position]
