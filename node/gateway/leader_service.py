@@ -1,10 +1,21 @@
-"""The receiving side of forwarding: serves other nodes' reads, commands and queries for the groups of this node."""
+"""Serves the calls that other nodes forward to this one, because it leads their groups (router/forwarding.py).
+
+Most forwarded calls are a Get of one key or one small write. Gateways *pack* many of those into one compact message,
+and the exchange (peers/exchange.py) passes each to `read_now` or `propose_now`. These two never wait. If a call would
+have to wait or is invalid, they decline it, and the exchange passes it on as an ordinary request.
+
+Ordinary requests arrive at `read`, `propose`, `query` and `history`. A read is answered from the local replica, and a
+command when it has been committed and applied. `read` and `propose` are too frequent for a task each. So they answer
+through the callback `respond`, and return a coroutine, for the caller to run as a task, only if they must wait.
+
+A command that no replica can parse would stop the whole group, so the leader checks each one first (`parse_proposed`).
+"""
 
 import asyncio
 from collections.abc import Coroutine, Sequence
 from functools import partial
 from math import inf
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple
 
 from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.errors import RingholdError
@@ -55,16 +66,17 @@ UNCOUNTED_BYTES_MAX = 512
 PACKED_OUTCOME_BYTES_MAX = 1024
 """A larger outcome gets a reply of its own, which counts toward the limits on unsent replies."""
 
-Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
-"""The group of a command, its encoding, and what `parse_proposed` has returned or raised."""
+
+class Checked(NamedTuple):
+    """A forwarded command. `parsed` is what `parse_proposed` has returned, or the error that it has raised."""
+
+    group: int
+    encoded: bytes
+    parsed: ParsedCommand | RingholdError
 
 
 class LeaderService:
-    """Answers reads immediately, commands when they are applied, and queries when all rows are read.
-
-    `PeerService` calls `read` and `propose`, which return a coroutine if they need a task, and otherwise None.
-    `read_now` and `propose_now` serve *packed* calls, of which many share one compact message (router/forwarding.py).
-    """
+    """Answers reads immediately, commands when they are applied, and queries when all rows are read."""
 
     def __init__(
         self,
@@ -85,25 +97,12 @@ class LeaderService:
         """The time slice for checking commands, shared because one frame can bring many requests."""
         self._commit_timer = CommitTimer(groups.is_leader)
 
-    def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
-        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
-        if self._groups.cold_rows(group, keys):
-            return in_task(self._read_stale if request.read.stale else self._read_waiting)(request, respond)
-        if request.read.stale:
-            respond(read_reply(self._groups.read_stale(group, keys, bytes_max), keys))
-        elif self._groups.is_leader(group) and not self._groups.has_read_lease(group):
-            return in_task(self._read_waiting)(request, respond)
-        else:
-            try:
-                respond(read_reply(self._groups.read(group, keys, bytes_max), keys))
-            except ReadMustWait:
-                return in_task(self._read_waiting)(request, respond)
-        return None
+    # Packed calls
 
     def read_now(self, group: int, key: bytes) -> PackedRow | None:
         """Answer a packed read. Returns None if it must wait or fails, which `read` then deals with."""
         keys = (key,)
-        if self._groups.cold_rows(group, keys):
+        if self._groups.cold_rows(group, keys):  # the row is not cached, and reading the disk could block
             return None
         try:
             answer = self._groups.read(group, keys)
@@ -111,33 +110,14 @@ class LeaderService:
             return None
         return answer.rows[0] or b"", answer.term, answer.log_time_ms, answer.versions_may_return
 
-    async def _read_stale(self, request: Request) -> Reply:
-        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
-        await prefetch_records(self._groups, group, keys, bytes_max, request.timeout_ms / 1000)
-        return read_reply(self._groups.read_stale(group, keys, bytes_max), keys)
-
-    async def _read_waiting(self, request: Request) -> Reply:
-        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
-        return read_reply(await read_waiting(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
-
-    def propose(self, sent: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
-        """Answer when all commands have an outcome, or the sender no longer waits: then queued ones are dropped."""
-        if len(sent.propose.groups) != len(sent.propose.commands):
-            raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
-        checked: list[Checked] = []
-        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
-        for group, encoded in zip(sent.propose.groups, sent.propose.commands, strict=True):
-            if self._checking.is_over and may_wait(encoded):
-                return self._propose_in_slices(sent, checked, respond, asyncio.get_running_loop().time() + timeout_s)
-            checked.append(self._check(group, encoded))
-        self._propose_checked(sent, checked, respond, timeout_s)
-        return None
-
     def propose_now(self, group: int, encoded: bytes, timeout_s: float, answer: PackedAnswer) -> bool:
-        """Propose a packed command. Returns False if it must wait or is invalid, which `propose` then deals with."""
+        """Propose a packed command, and call `answer` when it has an outcome or has failed.
+
+        Returns False, without doing either, if the command must wait or is invalid. `propose` then deals with it.
+        """
         if self._checking.is_over and may_wait(encoded):
             return False
-        _, _, command = self._check(group, encoded)
+        command = self._check(group, encoded)
         if isinstance(command, RingholdError):
             return False
         try:
@@ -150,6 +130,7 @@ class LeaderService:
         return True
 
     def _answer_packed(self, answer: PackedAnswer, outcome: asyncio.Future[Applied]) -> None:
+        """Send a small outcome packed. An error or a large outcome needs an ordinary reply."""
         self._commit_timer.waits.pop(outcome, None)
         if outcome.exception() is None and len((applied := outcome.result()).outcome) <= PACKED_OUTCOME_BYTES_MAX:
             answer((applied.outcome, applied.term, applied.log_time_ms, applied.changed_bytes, *applied.stages))
@@ -158,7 +139,65 @@ class LeaderService:
         reply.stages_us.extend(map(micros, slowest_stages([outcome])))
         answer(reply)
 
-    def _check(self, group: int, encoded: bytes) -> Checked:
+    # Ordinary reads
+
+    def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
+        """Answer a read of some keys. Returns None if it has done so, or else the coroutine that will."""
+        if request.read.stale:
+            return self._serve_stale(request, respond)
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        needs_disk = bool(self._groups.cold_rows(group, keys))
+        if needs_disk or self._lacks_lease(group):
+            return in_task(self._read_waiting)(request, respond)
+        try:
+            respond(read_reply(self._groups.read(group, keys, bytes_max), keys))
+        except ReadMustWait:  # a transaction has locked a key
+            return in_task(self._read_waiting)(request, respond)
+        return None
+
+    def _lacks_lease(self, group: int) -> bool:
+        """Whether this node leads the group, but must confirm that with a majority before it reads."""
+        return self._groups.is_leader(group) and not self._groups.has_read_lease(group)
+
+    async def _read_waiting(self, request: Request) -> Reply:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        return read_reply(await read_waiting(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
+
+    def _serve_stale(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
+        """Answer a stale read, which any replica may do. It waits only for the disk."""
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        if self._groups.cold_rows(group, keys):
+            return in_task(self._read_stale)(request, respond)
+        respond(read_reply(self._groups.read_stale(group, keys, bytes_max), keys))
+        return None
+
+    async def _read_stale(self, request: Request) -> Reply:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        await prefetch_records(self._groups, group, keys, bytes_max, request.timeout_ms / 1000)
+        return read_reply(self._groups.read_stale(group, keys, bytes_max), keys)
+
+    # Ordinary commands
+
+    def propose(self, sent: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
+        """Check the commands of a request, propose them, and answer when all have an outcome.
+
+        If the sender's timeout passes first, it answers then, and drops the commands that still wait in a queue.
+        It returns a coroutine only if the checks have used up their time slice, and must continue in later ones.
+        """
+        if len(sent.propose.groups) != len(sent.propose.commands):
+            raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
+        checked: list[Checked] = []
+        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
+        for group, encoded in zip(sent.propose.groups, sent.propose.commands, strict=True):
+            if self._checking.is_over and may_wait(encoded):
+                return self._propose_in_slices(sent, checked, respond, asyncio.get_running_loop().time() + timeout_s)
+            checked.append(Checked(group, encoded, self._check(group, encoded)))
+        outcomes = self._propose_checked(checked, timeout_s, in_order=sent.propose.in_order)
+        reply_when_done(sent, outcomes, respond, timeout_s)
+        return None
+
+    def _check(self, group: int, encoded: bytes) -> ParsedCommand | RingholdError:
+        """Parse a command, and charge that work to the time slice. Returns the error if the command is invalid."""
         command: ParsedCommand | RingholdError
         if is_counted := len(encoded) > UNCOUNTED_BYTES_MAX:
             self._checking.resume()
@@ -169,67 +208,77 @@ class LeaderService:
         if is_counted:
             has_patches = isinstance(command, ParsedCommand) and command.has_patches
             self._checking.spend(checking_work(encoded, has_patches=has_patches))
-        return group, encoded, command
+        return command
+
+    def _propose_checked(
+        self, checked: Sequence[Checked], timeout_s: float, *, in_order: bool
+    ) -> list[asyncio.Future[Applied]]:
+        """Propose commands without a pause between them. Returns a future for each, which may have failed already.
+
+        Commands are normally independent. With `in_order`, they are those of a batch in one group, and none may be
+        applied unless the one before it was. A rejection then fails all later commands too. And from the first command
+        that replicas might skip, each names its predecessor, so that they skip the rest as well.
+        """
+        outcomes: list[asyncio.Future[Applied]] = []
+        predecessor: ParsedCommand | None = None
+        for group, encoded, command in checked:
+            follows_rejection = in_order and bool(outcomes) and outcomes[-1].done()
+            if follows_rejection:
+                outcomes.append(outcomes[-1])
+                continue
+            try:
+                if isinstance(command, RingholdError):
+                    raise command
+                outcome = self._proposals.propose_request(group, command, encoded, predecessor, timeout_s)
+                if in_order and (predecessor is not None or self._proposals.may_defer(group, command)):
+                    predecessor = command
+            except NOT_APPENDED as error:
+                outcome = asyncio.get_running_loop().create_future()
+                outcome.set_exception(error)
+            outcomes.append(outcome)
+        return outcomes
 
     async def _propose_in_slices(
         self, sent: Request, checked: list[Checked], respond: Respond, deadline: float
     ) -> None:
-        """Check commands with pauses (P8), then propose all at once, so that a new leader can't reorder them."""
+        """Check the remaining commands with pauses (P8). Then propose all at once, so that they keep their order."""
         groups, commands = sent.propose.groups, sent.propose.commands
         loop = asyncio.get_running_loop()
         await next_slice()
         for position in range(len(checked), len(groups)):
             if loop.time() >= deadline:  # its sender has given up, and a retry may be waiting for this turn
                 break
-            checked.append(self._check(groups[position], commands[position]))
+            group, encoded = groups[position], commands[position]
+            checked.append(Checked(group, encoded, self._check(group, encoded)))
             if self._checking.is_over:  # after the check, so that new requests can't starve this one
                 await next_slice()
-        if (timeout_s := deadline - loop.time()) > 0:
-            assert len(checked) == len(groups), "a command would get no outcome"
-            self._propose_checked(sent, checked, respond, timeout_s)
-        else:
+
+        timeout_s = deadline - loop.time()
+        if timeout_s <= 0:
             respond(Reply(failure=to_failure(RequestLost("the commands were not checked in time"))))
+            return
+        assert len(checked) == len(groups), "a command would get no outcome"
+        outcomes = self._propose_checked(checked, timeout_s, in_order=sent.propose.in_order)
+        reply_when_done(sent, outcomes, respond, timeout_s)
 
-    def _propose_checked(self, sent: Request, checked: Sequence[Checked], respond: Respond, timeout_s: float) -> None:
-        request, loop = sent.propose, asyncio.get_running_loop()
-        pending: list[asyncio.Future[Applied]] = []
-        after: ParsedCommand | None = None  # the predecessor, once a command may be logged without an outcome
-        for group, encoded, command in checked:
-            if request.in_order and pending and pending[-1].done():
-                outcome = pending[-1]  # it was rejected, and no later command may overtake it
-            else:
-                try:
-                    if isinstance(command, RingholdError):
-                        raise command
-                    outcome = self._proposals.propose_request(group, command, encoded, after, timeout_s)
-                    if request.in_order and (after is not None or self._proposals.may_defer(group, command)):
-                        after = command
-                except NOT_APPENDED as error:  # the other commands of the request don't depend on this one
-                    outcome = loop.create_future()
-                    outcome.set_exception(error)
-            pending.append(outcome)
-        timer = loop.call_later(timeout_s, time_out, pending)
-        stages_from = loop.time() + sent.stages_from_us / MICROS_PER_S if sent.HasField("stages_from_us") else inf
-
-        def answer() -> None:
-            timer.cancel()
-            reply = propose_reply(pending)
-            if loop.time() >= stages_from:
-                reply.stages_us.extend(map(micros, slowest_stages(pending)))
-            respond(reply)
-
-        call_when_done(iter(pending), answer)
+    # Watches and queries
 
     async def history(self, request: Request) -> Reply:
+        """Return the changes that a watch has not seen yet."""
         return Reply(history=await self._history.read(request.history))
 
     async def query(self, sent: Request) -> Reply:
+        """Return this node's first matches of a query, in the groups that the request names.
+
+        A sort without an index can outlast the request. It then keeps running, and the reply tells the gateway to ask
+        again. If the gateway has planned with another index catalog, the reply has this node's catalog instead.
+        """
         request = sent.query
         spec = decode_query(request)
         query = self._queries.query_stale if request.stale else self._queries.query
         try:
             timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
-            if request.sort.sort_id:  # so that `is_sorting` arrives in time
+            if request.sort.sort_id:  # so that the reply "still sorting" arrives before the gateway gives up
                 timeout_s /= 2
             answer = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
@@ -240,6 +289,25 @@ class LeaderService:
             return Reply(query=encode_catalog(differs))
         leader_hints = [self._groups.leader_hint(group)[0] or "" for group in answer.refused]
         return Reply(query=encode_answer(answer, leader_hints, request))
+
+
+def reply_when_done(sent: Request, outcomes: list[asyncio.Future[Applied]], respond: Respond, timeout_s: float) -> None:
+    """Answer a request when all of its commands have ended. After `timeout_s`, those that have not ended fail.
+
+    If they took long, the reply also says where the time went, for the gateway's log of slow requests.
+    """
+    loop = asyncio.get_running_loop()
+    timer = loop.call_later(timeout_s, time_out, outcomes)
+    slow_from = loop.time() + sent.stages_from_us / MICROS_PER_S if sent.HasField("stages_from_us") else inf
+
+    def answer() -> None:
+        timer.cancel()
+        reply = propose_reply(outcomes)
+        if loop.time() >= slow_from:
+            reply.stages_us.extend(map(micros, slowest_stages(outcomes)))
+        respond(reply)
+
+    call_when_done(iter(outcomes), answer)
 
 
 def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:
@@ -284,9 +352,8 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         raise RingholdError("UNKNOWN_REQUEST", f"this node can't run the command: {error}") from error
     if not command.anchor_ms:
         raise RingholdError("UNKNOWN_REQUEST", "this node can't run a command without an anchor")
-    if (
-        command.has_patches or command.step is not None
-    ) and command.operation_count > TRANSACTION_OPERATIONS_MAX + 1:  # with a TRANSACT
+    runs_without_pause = command.has_patches or command.step is not None
+    if runs_without_pause and command.operation_count > TRANSACTION_OPERATIONS_MAX + 1:  # with a TRANSACT
         raise RingholdError("UNKNOWN_REQUEST", "the command has too many operations")
     for kind, key, operand in command.operations:
         limits.check_key(key)
