@@ -1,17 +1,31 @@
-"""The state machine of a partition: rows, index entries, versions and counters.
+"""The state machine of a partition, which turns the commands in its log into changes of records and index entries.
 
-It applies each command at most once (P3). A row, the deduplication record and the state of the group are written
-atomically, and no query sees them without the index rows (P4). See docs/internals/formats.md.
+A log entry has several commands, and a command has the operations of one request. `apply` does not write to the engine.
+It *stages* the changed rows in a batch, which the caller writes atomically: the records, their index entries, the
+outcomes of the commands, and the group's counters. So no query sees a record without its index entries (P4).
 
-`apply` runs each command through `_run` (deduplication), `_run_new` (catalog, mode, locks and claims) and `_execute`
-(expiry, then the operations). `_evaluate` reduces an operation to a Set or a Delete, which `_change_records` stages.
-The first three return None or False at a pause: `_progress` then has the position, and the entry is applied again.
+A plain Set passes four stages, which stand in this order below:
+
+1. `_apply_once` returns the stored outcome if the request was applied before, and else stores the new one (P3).
+2. `_check_and_execute` rejects the command if the index catalog, a frozen cluster, a lock or a unique index forbids it.
+3. `_execute` removes any expired record under the command's keys.
+4. `_change_records` stages the new row and its index entries.
+
+Any other operation, such as an increment or a conditional Set, depends on the stored record. Between the last two
+stages, `_evaluate` therefore reduces it to a plain Set, a plain Delete, or nothing. Each operation yields an *effect*,
+a few bytes that say what it did. The outcome of a command is a *verdict*, such as APPLIED, followed by these effects.
+
+An entry with much work *pauses*, so that it neither blocks the event loop nor fills the memory. The stages then return
+None or False, `_progress` keeps the position, and the caller later applies the same entry again to continue.
+
+Commands with a `step` belong to a transaction across partitions (transactions.py). See docs/internals/formats.md.
 """
 
 from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 from operator import itemgetter
+from typing import NamedTuple
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, LogEntry
@@ -103,6 +117,13 @@ PROPOSED_STEPS_MAX = 128
 """Raising it lets a busier leader parse its steps only once, and keeps more of those that never got into the log."""
 
 
+class Members(NamedTuple):
+    """The encoded Raft configuration of a group, and the index of its entry."""
+
+    entry_index: int
+    configuration: bytes
+
+
 class RecordStateMachine:
     """Applies mutations to the rows of one group. Takes over `state` and changes it in place.
 
@@ -144,47 +165,46 @@ class RecordStateMachine:
         """The parsed transaction steps that this leader has proposed, by their bytes."""
         self._progress = EntryProgress(0, [])
 
-    def claims_stored(self, entry: bytes) -> int:
-        return self._unique.claims_stored(entry)
+    # The path of a plain write
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
-        """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""
+        """Apply a log entry, and return the encoded outcome (encoding.py) of each command. See `StateMachine`.
+
+        Returns None after a pause. The caller then writes what is staged, and applies the same entry again.
+        """
         commands, state = self._commands(index, entry), self.state
         term_before, revision_before = state.applied_term, state.revision
         # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
-        members_before = None if commands else (state.configuration_index, state.configuration.SerializeToString())
+        members_before = (
+            None if commands else Members(state.configuration_index, state.configuration.SerializeToString())
+        )
         advance(state, index, entry)
-        while entry.term != term_before and state.recovered_modes and entry.term > state.recovered_modes[0].after_term:
-            self._adopt_mode(state.recovered_modes.pop(0).mode)
-        if state.HasField("unfinished"):
-            self._progress.resume(state, entry)
-        else:
+        if entry.term != term_before and state.recovered_modes:
+            self._adopt_recovered_modes(entry.term)
+        if not state.HasField("unfinished"):
             self.dedupe.evict(len(commands), staged)
             self._progress = EntryProgress(state.history_changes, [])
-        progress = self._progress
-        if state.postponed_records:
-            # The slice ends even if these are the last rows, so that waiting queries run before the next command.
-            changed_before = staged.cost.changed
-            self._index_rows.catch_up(progress, staged)
-            staged.changed_by.append((progress.last_run, staged.cost.changed - changed_before))
-            is_finished = False
         else:
-            is_finished = self._run_all(commands, staged)
+            self._progress.resume(state, entry)
+        progress = self._progress
+
+        if not state.postponed_records:
+            is_finished = self._apply_commands(commands, staged)
+        else:
+            self._write_postponed_index_rows(staged)
+            is_finished = False  # even after the last row, so that waiting queries run before the next command
         assert state.revision >= revision_before, "a version would be used twice"
+
         if is_finished:
             self._parsed.pop(index, None)
             self._progress = EntryProgress(0, [])
         else:
-            state.applied_index, state.applied_term = index - 1, term_before  # undo `advance`
-            if members_before is not None:
-                state.configuration_index, configuration = members_before
-                state.configuration.ParseFromString(configuration)
-            progress.pause(state, entry)
+            self._pause(index, entry, term_before, members_before)
         stage_state(state, self._group, staged)
         return progress.outcomes if is_finished else None
 
-    def _run_all(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
-        """Run the commands that have no outcome yet, and shorten the history. Returns False after a pause."""
+    def _apply_commands(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
+        """Apply the commands that have no outcome yet, and shorten the watches' history. False after a pause."""
         progress = self._progress
         cost = staged.cost
         for command in commands[len(progress.outcomes) :]:
@@ -192,224 +212,183 @@ class RecordStateMachine:
                 return False
             progress.last_run = len(progress.outcomes)
             changed_before = cost.written + cost.deleted
-            outcome = self._run(command, staged)
-            if (changed := cost.written + cost.deleted - changed_before) > UNCHARGED_BYTES_MAX:
-                staged.changed_by.append((progress.last_run, changed))
+            outcome = self._apply_once(command, staged)
+            changed_bytes = cost.written + cost.deleted - changed_before
+            if changed_bytes > UNCHARGED_BYTES_MAX:  # they count toward the rate limit of the command's user
+                staged.changed_by.append((progress.last_run, changed_bytes))
             if outcome is None:
                 return False
             progress.outcomes.append(outcome)
-            if self.state.postponed_records:  # the next command may read the index
+            if self.state.postponed_records:  # the next command may read the index, which lacks some rows now
                 return False
         return not self.state.history_until_ms or self.history.evict(progress.history_changes, staged)
 
-    def parse(self, index: int, entry: LogEntry) -> None:
-        self._parsed[index] = entry, parse_commands(entry)
-
-    def expect(self, step: ParsedCommand) -> None:
-        """Keep a small step that this leader proposes, so that it is not parsed again when it is applied."""
-        if len(self._proposed_steps) >= PROPOSED_STEPS_MAX:
-            self._proposed_steps.clear()
-        if len(step.logged) <= KEPT_ROW_BYTES_MAX:
-            self._proposed_steps[step.logged] = step
-
-    def foresee_claims(self, command: ParsedCommand, operations: Sequence[Operation], engine: Reader) -> bytes | None:
-        """The effects of the verdict NEEDS_CLAIMS, if the command would get it now. Raises Damaged.
-
-        `operations` have their derived entries. The engine must have all that was applied.
-        """
-        if not self.state.has_unique_index or command.step is not None or is_transaction(operations):
-            return None
-        rows = StagedBatch(engine, WriteBatch())
-        try:
-            self._unique.check_operations(operations, {}, rows)
-        except NotApplied as reason:
-            key = self.outcome_key(command, rows)
-            is_new = key is not None and self.dedupe.find_outcome(key, command, rows) is None
-            return reason.effects if is_new else None
-        return None
-
-    def outcome_key(self, command: ParsedCommand, rows: StagedBatch) -> bytes | None:
-        """Where a command would look for its outcome now. None if it would be rejected before. Raises Damaged."""
-        if command.finds_anchor:
-            try:
-                command, _ = with_first_anchor(self.dedupe, command, self.state.log_time_ms, rows)
-            except NotApplied:
-                return None
-        return self.dedupe.key(command, rows)
-
-    def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
-        parsed = self._parsed.get(index)
-        if parsed is None or parsed[0] is not entry:
-            if proposed := self._proposed_steps:
-                logged = entry.commands[:]
-                commands = [proposed.pop(each) if each in proposed else parse_command(each) for each in logged]
-            else:  # saves hashing large commands
-                commands = parse_commands(entry)
-            parsed = self._parsed[index] = entry, commands
-        return parsed[1]
-
-    def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
-        """The keys of deduplication records and rows. See `StateMachine`."""
-        commands = self._commands(index, entry)
-        keys = [self.dedupe.first_key(command) for command in commands]
-        for command in commands:
-            if command.finds_anchor:
-                keys += note_keys(self.dedupe, command, entry.log_time_ms)
-        keys += [self.transactions.tombstone_key(each) for each in commands if each.step_kind == "decide"]
-        if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
-            return keys
-        row_prefix = self._row_prefix
-        keys += [row_prefix + key for command in commands for _, key, _ in command.operations]
-        return keys
-
-    def expected_contents(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
-        """The rows that an entry names, each with its new content or an empty one. Raises UnknownCommand."""
-        return {
-            self._row_prefix + key: record_content(kind, rest) or NO_INDEXES
-            for command in self._commands(index, entry)
-            for kind, key, rest in command.operations
-        }
-
-    def built_entries(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
-        """The rows to which the build steps in an entry add index entries, with those. Raises UnknownCommand."""
-        return {
-            self._row_prefix + record.key: record.entries
-            for command in self._commands(index, entry)
-            if command.index_command is not None
-            for record in command.index_command.step.records
-            if record.entries
-        }
-
-    def after_write(self) -> None:
-        """Does nothing, because rows are read from the engine. See `StateMachine`."""
-
-    def _run(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
-        """Return the outcome of a command, which is applied unless it has an outcome already. None after a pause."""
+    def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
+        # Commands that maintain indexes or backups, and most steps of transactions, can be repeated without harm.
         if command.index_command is not None:
             self.indexes.apply(command.index_command, staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
-            return self._run_for_backup(command.backup_command, staged)
+            return self._apply_for_backup(command.backup_command, staged)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer
         if command.finds_anchor:
-            return self._run_at_first_anchor(command, staged)
+            return self._apply_at_first_anchor(command, staged)
+
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):
             return known
         try:
-            outcome = self._run_new(command, staged)
-        except NotApplied as reason:
+            outcome = self._check_and_execute(command, staged)
+        except NotApplied as reason:  # no outcome is stored, so the gateway can send the command again
             self._progress.end_command()
             if command.step is not None and reason.verdict is Verdict.NEEDS_CLAIMS:
                 # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
                 self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
             return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
-        if known is None and outcome is not None and command.step_kind != "prepare":
+
+        only_locks = command.step_kind == "prepare"  # the part of a transaction gets its outcome when it finishes
+        if known is None and outcome is not None and not only_locks:
             kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)  # saves a call
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
-    def _run_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
-        """Run a command under the anchor of its request's first attempt, which may be this one. None after a pause."""
-        state = self.state
-        try:
-            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
-        except NotApplied as reason:
-            return encode_outcome(reason.verdict, state.log_time_ms)
-        records_before = state.dedupe_records
-        outcome = self._run(anchored, staged)
-        has_stored_outcome = state.dedupe_records > records_before
-        if note_key is not None and has_stored_outcome:
-            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
-        return outcome
+    def _check_and_execute(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Execute a new command if nothing forbids it, and return its outcome. None after a pause.
 
-    def _run_new(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
-        """Apply a command that has no outcome, and return one. None after a pause. Raises NotApplied."""
+        Raises NotApplied if the command has changed nothing and may succeed when it is sent again.
+        """
         state, progress, step = self.state, self._progress, command.step
         if command.catalog_stamp != state.catalog_stamp and depends_on_catalog(command):
-            raise NotApplied(Verdict.OTHER_CATALOG)
-        if command.predecessor is not None and not self._may_follow(command.predecessor, staged):
-            raise OtherBase
-        if command.is_resolve:
+            raise NotApplied(Verdict.OTHER_CATALOG)  # the leader has derived its index entries for other indexes
+        if command.predecessor is not None and not self._has_outcome(command.predecessor, staged):
+            raise OtherBase  # it would overtake an earlier command of its batch
+        if command.is_resolve:  # the request has no outcome, and this one ensures that it is never applied
             return encode_outcome(Verdict.ABORTED, state.log_time_ms)
-        if is_refused(state.mode, command):
+        if is_refused(state.mode, command):  # the cluster is frozen or a standby
             return encode_outcome(Verdict.READ_ONLY, state.log_time_ms, command.fingerprint)
-        if step is not None or self.parts.prepared:
+        may_meet_locks = step is not None or self.parts.prepared
+        if may_meet_locks:
             wanted = wanted_locks(command)
             self.transactions.check_admissible(command, wanted, staged)
             if command.step_kind == "prepare":
                 return self._prepare(command, wanted, staged)
-        has_begun = progress.version or progress.operations
-        if state.has_unique_index and not has_begun and not is_transaction(command.operations):
+        is_resumed = progress.version or progress.operations
+        if state.has_unique_index and not is_resumed and not is_transaction(command.operations):
             self._unique.check_operations(command.operations, grants_of(command), staged)
+
         if not self._execute(command, progress, staged):
             return None
         version, effects = progress.end_command()
-        if step is not None:
+        if step is not None:  # the decision that commits a transaction
             effects += self.transactions.decide(step, effects, staged)
         return encode_outcome(Verdict.APPLIED, state.log_time_ms, command.fingerprint, version, effects)
 
-    def _prepare(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes | None:
-        """Remove the expired records under the keys of a part, then lock them. None after a pause."""
-        if self.state.expiring_keys:
-            keys = [name for name in wanted if isinstance(name, bytes)]
-            if not self._remove_all_expired(keys, self._progress, staged):
-                return None
-        self._progress.end_command()
-        return self.transactions.prepare(command, wanted, staged)
-
-    def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
-        """Apply a backup command, which can be repeated and so needs no stored outcome. None after a pause."""
-        if not self.transactions.finish_committed(command.marker.committed, staged):
-            return None
-        if command.HasField("mode"):
-            self._adopt_mode(command.mode)
-        elif not command.HasField("revision_floor"):
-            self.instants.apply(command, staged)
-            self.journals.apply(command, staged)
-        elif not raise_revision(self.state, command, self.history, staged):
-            return None
-        is_point = command.marker.HasField("kept_from")
-        effects = encode_details(self.journals.describe_point(command)) if is_point else b""
-        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
-
-    def _adopt_mode(self, mode: GroupMode) -> None:
-        adopt_mode(self.state, mode)
-        if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
-            self.journals.end_all()
-
-    def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
-        """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
-        return staged.get(self.dedupe.key(predecessor, staged)) is not None
-
     def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Remove the expired records under the keys of a command, then run it. Returns False after a pause.
+        """Remove the expired records under the keys of a command, then run its operations. False after a pause.
 
-        Raises NotApplied if the command itself has changed nothing.
+        Their effects go into `progress`. Raises NotApplied if the command itself has changed nothing.
         """
         operations = command.operations
-        if not progress.version:
+        has_removed_expired = progress.version != 0  # the version of its first change is set after that
+        if not has_removed_expired:
             if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
                 return False
             progress.version, progress.operations = self.state.revision + 1, 0
+
+        # Nothing that is stored matters to unconditional Sets and Deletes in a partition without TTLs.
         is_plain = not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
         if is_plain and command.step is not None:  # after a pause, its many entries are not all parsed again
             is_plain = not progress.operations and are_uncontested(operations, grants_of(command))
-        if not operations or is_plain:
-            # Nothing that is stored matters to these operations, so they skip `_evaluate`.
+        if is_plain or not operations:
             progress.effects += self._change_records(operations[progress.operations :], staged)
-            progress.operations = len(progress.effects)
+            progress.operations = len(progress.effects)  # each has an effect of one byte
             return progress.operations == len(operations)
+
         if not command.has_patches:
             return self._execute_by_kind(command, progress, staged)
         before = self.state.SerializeToString()
         try:
             return self._execute_by_kind(command, progress, staged)
-        except OtherBase:
+        except OtherBase:  # the leader has computed a patch from another value than the stored one
             self.state.ParseFromString(before)
             raise
+
+    def _change_records(  # noqa: C901, PLR0912, PLR0915 - every write passes this loop, so it makes few calls
+        self,
+        operations: Sequence[Operation],
+        staged: StagedBatch,
+        expiries: Expiries = NO_EXPIRIES,
+        versions: bytes = b"",
+    ) -> bytes:
+        """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
+
+        It ends early, after at least one operation, if `staged.must_pause`. Besides the row and its index entries, a
+        change goes to whatever is active in the group: consistent snapshots (`instants`) keep the old row, the journals
+        of continuous backups note the key, and the history of watches keeps both rows.
+
+        A record with a TTL comes from `_evaluate`, which removes its expiry before and sets it again afterwards. It
+        passes both in `expiries`, for the history. `versions` are those that a single restored record keeps.
+        """
+        state = self.state
+        revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
+        effects: list[int] = []
+        has_instants, cost = len(state.instants), staged.cost
+        has_journals = len(state.journals)
+        pause_at = staged.pause_at_work
+        for kind, key, content in operations:
+            row_key = self._row_prefix + key
+            stored = staged.get(row_key)
+            if stored is None:
+                if kind != SET:
+                    effects.append(UNCHANGED)
+                    continue
+                effects.append(CREATED)
+                old, old_content = b"", NO_INDEXES
+                keys += 1
+                size += record_bytes(key, NO_INDEXES)
+            else:
+                effects.append(CHANGED)
+                if has_instants:
+                    self.instants.preserve(key, staged)
+                old = verify_checksum(stored)
+                old_content = old[ROW_HEAD_BYTES:]
+            revision += 1
+            if kind == SET:
+                version = revision.to_bytes(8, "big")
+                create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
+                new = ROW + (versions or version + create_version) + content
+                staged.changes[row_key] = add_checksum(new)
+                size += len(content) - len(old_content)
+                # As `add_rows`, but faster. The row that is replaced is work, and no cost for the user.
+                cost.written += (written := len(key) + len(content))
+                cost.work += written + len(old)
+            else:
+                new = b""
+                staged.changes[row_key] = None
+                note_deleted(state, old)
+                keys -= 1
+                size -= record_bytes(key, old_content)
+                cost.add_rows(deleted=len(key) + len(old_content))
+            if has_journals:
+                self.journals.note(key, staged.changes[row_key], staged)
+            if has_history:
+                self.history.record(revision, key, old, new, expiries, staged)
+            new_content = content or NO_INDEXES  # a Delete has no content
+            if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
+                self._index_rows.replace(key, old_content, new_content, staged)
+            if cost.work >= pause_at - staged.bytes_read:  # as `must_pause`, but faster
+                break
+        if state.catalog_stamp:
+            self.indexes.note_gaps(operations[: len(effects)], staged)
+        if keys < 0 or size < 0:
+            raise Damaged("the group has more records than its state says")
+        state.revision, state.keys, state.bytes = revision, keys, size
+        return bytes(effects)
+
+    # Operations that depend on what is stored
 
     def _execute_by_kind(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Run a command whose first operation says how. Returns False after a pause. Raises NotApplied."""
@@ -614,77 +593,166 @@ class RecordStateMachine:
         self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
         return encode_effect(RESTORED, version)
 
-    def _change_records(  # noqa: C901, PLR0912, PLR0915 - every write passes this loop, so it makes few calls
-        self,
-        operations: Sequence[Operation],
-        staged: StagedBatch,
-        expiries: Expiries = NO_EXPIRIES,
-        versions: bytes = b"",
-    ) -> bytes:
-        """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
+    # Pauses, and entries that are not plain writes
 
-        Ends early, after at least one, if `staged.must_pause`.
-        `expiries` are for the history: those that the caller has detached, and will attach.
-        `versions` are those that a single restored record keeps.
-        """
+    def _pause(self, index: int, entry: LogEntry, term_before: int, members_before: Members | None) -> None:
+        """Mark the entry as not applied yet, and store how far it has got, so that it continues after a restart."""
         state = self.state
-        revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
-        effects: list[int] = []
-        has_instants, cost = len(state.instants), staged.cost
-        has_journals = len(state.journals)
-        pause_at = staged.pause_at_work
-        for kind, key, content in operations:
-            row_key = self._row_prefix + key
-            stored = staged.get(row_key)
-            if stored is None:
-                if kind != SET:
-                    effects.append(UNCHANGED)
-                    continue
-                effects.append(CREATED)
-                old, old_content = b"", NO_INDEXES
-                keys += 1
-                size += record_bytes(key, NO_INDEXES)
-            else:
-                effects.append(CHANGED)
-                if has_instants:
-                    self.instants.preserve(key, staged)
-                old = verify_checksum(stored)
-                old_content = old[ROW_HEAD_BYTES:]
-            revision += 1
-            if kind == SET:
-                version = revision.to_bytes(8, "big")
-                create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                new = ROW + (versions or version + create_version) + content
-                staged.changes[row_key] = add_checksum(new)
-                size += len(content) - len(old_content)
-                # As `add_rows`, but faster. The row that is replaced is work, and no cost for the user.
-                cost.written += (written := len(key) + len(content))
-                cost.work += written + len(old)
-            else:
-                new = b""
-                staged.changes[row_key] = None
-                note_deleted(state, old)
-                keys -= 1
-                size -= record_bytes(key, old_content)
-                cost.add_rows(deleted=len(key) + len(old_content))
-            if has_journals:
-                self.journals.note(key, staged.changes[row_key], staged)
-            if has_history:
-                self.history.record(revision, key, old, new, expiries, staged)
-            new_content = content or NO_INDEXES  # a Delete has no content
-            if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
-                self._index_rows.replace(key, old_content, new_content, staged)
-            if cost.work >= pause_at - staged.bytes_read:  # as `must_pause`, but faster
-                break
-        if state.catalog_stamp:
-            self.indexes.note_gaps(operations[: len(effects)], staged)
-        if keys < 0 or size < 0:
-            raise Damaged("the group has more records than its state says")
-        state.revision, state.keys, state.bytes = revision, keys, size
-        return bytes(effects)
+        state.applied_index, state.applied_term = index - 1, term_before
+        if members_before is not None:
+            state.configuration_index = members_before.entry_index
+            state.configuration.ParseFromString(members_before.configuration)
+        self._progress.pause(state, entry)
+
+    def _write_postponed_index_rows(self, staged: StagedBatch) -> None:
+        """Stage some of the index rows that a very expensive command has left for later (index_rows.py)."""
+        progress, changed_before = self._progress, staged.cost.changed
+        self._index_rows.catch_up(progress, staged)
+        staged.changed_by.append((progress.last_run, staged.cost.changed - changed_before))
+
+    def _adopt_recovered_modes(self, term: int) -> None:
+        """Become frozen, a standby or writable, if `ringhold recover` has ordered that for the terms after its own."""
+        recovered = self.state.recovered_modes
+        while recovered and term > recovered[0].after_term:
+            self._adopt_mode(recovered.pop(0).mode)
+
+    def _apply_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Apply a command under the anchor of its request's first attempt (anchor_notes.py). None after a pause."""
+        state = self.state
+        try:
+            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
+        except NotApplied as reason:
+            return encode_outcome(reason.verdict, state.log_time_ms)
+        records_before = state.dedupe_records
+        outcome = self._apply_once(anchored, staged)
+        has_stored_outcome = state.dedupe_records > records_before
+        if note_key is not None and has_stored_outcome:
+            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
+        return outcome
+
+    def _prepare(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes | None:
+        """Remove the expired records under the keys of a part, then lock them. None after a pause."""
+        if self.state.expiring_keys:
+            keys = [name for name in wanted if isinstance(name, bytes)]
+            if not self._remove_all_expired(keys, self._progress, staged):
+                return None
+        self._progress.end_command()
+        return self.transactions.prepare(command, wanted, staged)
+
+    def _apply_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
+        """Apply a backup command, which can be repeated and so needs no stored outcome. None after a pause."""
+        if not self.transactions.finish_committed(command.marker.committed, staged):
+            return None
+        if command.HasField("mode"):
+            self._adopt_mode(command.mode)
+        elif not command.HasField("revision_floor"):
+            self.instants.apply(command, staged)
+            self.journals.apply(command, staged)
+        elif not raise_revision(self.state, command, self.history, staged):
+            return None
+        is_point = command.marker.HasField("kept_from")
+        effects = encode_details(self.journals.describe_point(command)) if is_point else b""
+        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
+
+    def _adopt_mode(self, mode: GroupMode) -> None:
+        adopt_mode(self.state, mode)
+        if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
+            self.journals.end_all()
+
+    def _has_outcome(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
+        """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
+        return staged.get(self.dedupe.key(predecessor, staged)) is not None
+
+    # What the leader and the applier ask before an entry is applied
+
+    def claims_stored(self, entry: bytes) -> int:
+        return self._unique.claims_stored(entry)
+
+    def parse(self, index: int, entry: LogEntry) -> None:
+        self._parsed[index] = entry, parse_commands(entry)
+
+    def expect(self, step: ParsedCommand) -> None:
+        """Keep a small step that this leader proposes, so that it is not parsed again when it is applied."""
+        if len(self._proposed_steps) >= PROPOSED_STEPS_MAX:
+            self._proposed_steps.clear()
+        if len(step.logged) <= KEPT_ROW_BYTES_MAX:
+            self._proposed_steps[step.logged] = step
+
+    def foresee_claims(self, command: ParsedCommand, operations: Sequence[Operation], engine: Reader) -> bytes | None:
+        """The unique values that a command must claim, encoded as in its verdict NEEDS_CLAIMS. Raises Damaged.
+
+        It is None unless the command would get that verdict now. `operations` have their derived entries. The engine
+        must have all that was applied.
+        """
+        if not self.state.has_unique_index or command.step is not None or is_transaction(operations):
+            return None
+        rows = StagedBatch(engine, WriteBatch())
+        try:
+            self._unique.check_operations(operations, {}, rows)
+        except NotApplied as reason:
+            key = self.outcome_key(command, rows)
+            is_new = key is not None and self.dedupe.find_outcome(key, command, rows) is None
+            return reason.effects if is_new else None
+        return None
+
+    def outcome_key(self, command: ParsedCommand, rows: StagedBatch) -> bytes | None:
+        """Where a command would look for its outcome now. None if it would be rejected before. Raises Damaged."""
+        if command.finds_anchor:
+            try:
+                command, _ = with_first_anchor(self.dedupe, command, self.state.log_time_ms, rows)
+            except NotApplied:
+                return None
+        return self.dedupe.key(command, rows)
+
+    def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
+        parsed = self._parsed.get(index)
+        if parsed is None or parsed[0] is not entry:
+            if proposed := self._proposed_steps:
+                logged = entry.commands[:]
+                commands = [proposed.pop(each) if each in proposed else parse_command(each) for each in logged]
+            else:  # saves hashing large commands
+                commands = parse_commands(entry)
+            parsed = self._parsed[index] = entry, commands
+        return parsed[1]
+
+    def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
+        """The keys of deduplication records and rows. See `StateMachine`."""
+        commands = self._commands(index, entry)
+        keys = [self.dedupe.first_key(command) for command in commands]
+        for command in commands:
+            if command.finds_anchor:
+                keys += note_keys(self.dedupe, command, entry.log_time_ms)
+        keys += [self.transactions.tombstone_key(each) for each in commands if each.step_kind == "decide"]
+        if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
+            return keys
+        row_prefix = self._row_prefix
+        keys += [row_prefix + key for command in commands for _, key, _ in command.operations]
+        return keys
+
+    def expected_contents(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
+        """The rows that an entry names, each with its new content or an empty one. Raises UnknownCommand."""
+        return {
+            self._row_prefix + key: record_content(kind, rest) or NO_INDEXES
+            for command in self._commands(index, entry)
+            for kind, key, rest in command.operations
+        }
+
+    def built_entries(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
+        """The rows to which the build steps in an entry add index entries, with those. Raises UnknownCommand."""
+        return {
+            self._row_prefix + record.key: record.entries
+            for command in self._commands(index, entry)
+            if command.index_command is not None
+            for record in command.index_command.step.records
+            if record.entries
+        }
+
+    def after_write(self) -> None:
+        """Does nothing, because rows are read from the engine. See `StateMachine`."""
 
 
 def grants_of(command: ParsedCommand) -> Grants:
+    """The unique values that the command's transaction has claimed, and that its records may therefore take."""
     return {} if command.step is None else {grant.entry: grant for grant in command.step.decide.grants[:]}
 
 

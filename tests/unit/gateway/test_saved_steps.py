@@ -108,7 +108,7 @@ async def test_a_write_that_needs_a_claim_is_not_logged_in_vain(monkeypatch) -> 
         await declare(cluster)
         gateway, key, other = cluster.nodes["a"].gateway, cluster.key_at("b"), cluster.key_at("c")
         request = kv_pb2.SetRequest(key=key, value=b'{"e":"x"}', request_id=b"r", anchor=1)
-        commands = count_calls(monkeypatch, RecordStateMachine, "_run_new")
+        commands = count_calls(monkeypatch, RecordStateMachine, "_check_and_execute")
         first = await gateway.mutate(request, cluster.deadline)
         assert [each.step_kind for each in commands] == ["prepare", "decide"]
         with pytest.raises(DuplicateValue):
