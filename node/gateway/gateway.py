@@ -1,8 +1,18 @@
-"""Serves the requests of clients: checks them, routes them to the groups, and builds the ringhold.v1 responses.
+"""Serves the requests of clients on any node: checks them, routes them to their partitions, and builds the responses.
 
-Any node can be the gateway of any request. Deadlines are times on the node's clock. Invalid input is rejected before
-anything else happens (P9). Errors are those of api/errors.py. `user` is the caller, None if the cluster has no users.
-The server has already checked its permissions.
+The dispatcher (server/dispatcher.py) has admitted a request and checked its permissions before it calls a method here.
+`get` and `mutate` show the usual path. They hash the key to its partition, and ask the *router* to reach the leader of
+that partition's Raft group, on this node or another, with retries. A write becomes a *command* and passes the
+*submitter*, which hands it to the router, or to the transaction coordinator if it needs a new unique value.
+
+A write takes effect once under its request ID and its *anchor*, the log time from which its outcome is kept. A caller
+that gives neither gets both from the gateway, so only the gateway's own retries are safe. For a caller that gives only
+an ID, all gateways must agree on the anchor (router/anchors.py).
+
+Queries, bulk operations and watches have services of their own, which the gateway only builds and calls.
+
+In all methods, `deadline` is a time on the node's clock, and `user` is the caller, or None if the cluster has no users.
+Invalid input is rejected before anything else happens (P9). Errors are those of api/errors.py.
 """
 
 import random
@@ -128,100 +138,17 @@ class Gateway:
     """
 
     def __init__(self, host: GatewayHost) -> None:
-        groups, limits, clock, rng = host.groups, host.limits, host.clock, host.rng
-        self._topology, self.limits, self._rng = host.topology, limits, rng
-        self.local_queries = LocalQueries(
-            groups=groups, replica_set=host.replica_set, supervisor=host.supervisor, timeout_factor=host.timeout_factor
+        self._topology, self.limits, self._rng = host.topology, host.limits, host.rng
+        history = self._build_leader_side(host)
+        self._build_write_path(host)
+        self._build_queries(host)
+        self._build_bulk_operations(host)
+        feed = ChangeFeed(router=self.router, local_history=history, supervisor=host.supervisor, rng=host.rng)
+        self.watches = Watches(
+            feed=feed, planner=self._planner, topology=host.topology, limits=host.limits, rng=host.rng
         )
-        history = LocalHistory(
-            groups=groups,
-            proposals=host.proposals,
-            replica_set=host.replica_set,
-            local_queries=self.local_queries,
-            engine=host.engine,
-            clock=clock,
-            topology=host.topology,
-        )
-        self.leader = LeaderService(
-            groups=groups,
-            proposals=host.proposals,
-            queries=self.local_queries,
-            history=history,
-            limits=limits,
-            clock=clock,
-        )
-        self.router = router = Router(
-            groups=groups,
-            proposals=host.proposals,
-            liveness=host.liveness,
-            proximity=host.proximity,
-            exchange=host.exchange,
-            retry_policy=RetryPolicy(config=host.retries, clock=clock, rng=rng),
-            rng=rng,
-        )
-        supervisor, factor = host.supervisor, host.timeout_factor
-        self.observers = Observers(
-            groups=groups,
-            queries=self.local_queries,
-            engine=host.engine,
-            topology=host.topology,
-            rng=rng,
-            timeout_factor=factor,
-        )
-        self.coordinator = Coordinator(
-            router=router,
-            predictor=ClaimPredictor(groups=groups, replica_set=host.replica_set),
-            topology=host.topology,
-            supervisor=supervisor,
-            rng=rng,
-            timeout_factor=factor,
-        )
-        self.submitter = Submitter(router=router, coordinator=self.coordinator)
-        self.resolver = Resolver(
-            router=router,
-            coordinator=self.coordinator,
-            topology=host.topology,
-            supervisor=supervisor,
-            timeout_factor=factor,
-        )
-        self.turns = TransactionTurns(limits=limits, clock=clock)
-        self.leader_cache = router.leader_cache
-        self.further_operations = 0
-        """How many operations have arrived in batches, not counting the first operation of each batch."""
-        self._batch_memory = ResponseMemory(limits.gathered_bytes_max)
-        self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
-        self._scatter_gather = ScatterGather(router=router, local_queries=self.local_queries, limits=limits)
-        self._planner = Planner(self._scatter_gather)
-        key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
-        self._filtered_deletes = FilteredDeletes(
-            scatter_gather=self._scatter_gather, planner=self._planner, deletes=key_pages
-        )
-        self.local_claims = LocalClaims(
-            router=router,
-            local_queries=self.local_queries,
-            replica_set=host.replica_set,
-            engine=host.engine,
-            topology=host.topology,
-        )
-        usage_pages = UsagePages(groups=groups, replica_set=host.replica_set, local_queries=self.local_queries)
-        self.usage = UsageCounts(
-            router=router, pages=usage_pages, topology=host.topology, limits=limits, supervisor=supervisor
-        )
-        self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
-        self.coalescer = LookupCoalescer(limits=limits, clock=clock)
-        self.routes = self._pipeline.routes
-        self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
-        self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner)
-        self._guarded_queries = GuardedQueries(
-            scatter_gather=self._scatter_gather, planner=self._planner, turns=self.turns
-        )
-        self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
-        self._match_patches = MatchPatches(scatter_gather=self._scatter_gather, planner=self._planner, pages=key_pages)
-        self._first_patches = FirstPatches(
-            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits, rng=rng
-        )
-        feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
-        self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
+
+    # Single records
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         """Read a record, linearizably or stale. Raises KeyNotFound, Unavailable, InvalidRequest."""
@@ -236,7 +163,7 @@ class Gateway:
         response = get_response(answer.rows[0], header_of(partition, topology, answer.log_time_ms))
         if answer.versions_may_return:
             response.version_may_return = True
-        if self.turns.queues:
+        if self.turns.queues:  # transactions are queueing for contended keys, and this reader may have to join them
             response.last_ticket = self.turns.last_ticket(key)
         return response
 
@@ -259,45 +186,40 @@ class Gateway:
 
         Raises InvalidRequest, Unavailable, InDoubt, Overloaded, and the errors of `refusal_of`.
         """
-        mutation, previous = MUTATIONS[type(request)], None
-        has_patches = mutation.response is kv_pb2.PatchResponse
-        if has_patches and isinstance(request, kv_pb2.PatchRequest):
+        mutation = MUTATIONS[type(request)]
+        is_patch = mutation.response is kv_pb2.PatchResponse
+        if is_patch and isinstance(request, kv_pb2.PatchRequest):
             fit_to_level(request.edits, self._topology().feature_level)
             if request.return_record:
                 return await self._patch_and_read(request, deadline, user)
         if getattr(request, "return_previous", False):
-            # A transaction, because its outcome keeps the record that it has read: a retry returns the same one.
-            steps = [encode_operation(READ, request.key), operation_of(request, self.limits)]
-            outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
-            if outcome.results and outcome.results[-1].refusal:
-                raise refusal_of(outcome.results[-1], header.log_time_ms, user)
-            try:
-                read, result = outcome.results
-                if read.row is not None:
-                    fill_record(previous := kv_pb2.Record(), request.key, decode_row(read.row))
-            except ValueError as error:
-                raise unreadable("the outcome of the command", error) from error
-            response = mutation.response(version=result.version, header=header, previous=previous)
-        else:  # a plain write: the submitter only passes it to the router, unless it must claim a unique value
-            request_id, topology = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES), self._topology()
-            operation, owner = operation_of(request, self.limits), owner_at(topology.feature_level, user)
-            check_enabled(operation, topology.feature_level)
-            command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
-            partition = partition_of(request.key, topology.partitions)
-            if request.request_id and lacks_anchor(command.anchor_ms):
-                await self._anchor(command, partition, deadline)
-            applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
-            result = applied_outcome(applied, changes=1).results[0]
-            if result.refusal:
-                raise refusal_of(result, applied.log_time_ms, user)
-            header = header_of(partition, topology, applied.log_time_ms)
-            response = mutation.response(version=result.version, header=header)
+            return await self._read_and_mutate(request, deadline, user)
+
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        topology = self._topology()
+        operation = operation_of(request, self.limits)
+        owner = owner_at(topology.feature_level, user)
+        check_enabled(operation, topology.feature_level)
+        command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=is_patch)
+        partition = partition_of(request.key, topology.partitions)
+        if request.request_id and lacks_anchor(command.anchor_ms):
+            await self._anchor(command, partition, deadline)
+
+        applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
+
+        result = applied_outcome(applied, changes=1).results[0]
+        if result.refusal:  # for example, its condition is not met
+            raise refusal_of(result, applied.log_time_ms, user)
+        response = mutation.response(version=result.version, header=header_of(partition, topology, applied.log_time_ms))
         for name in mutation.results:
             setattr(response, name, getattr(result, name))
         return response
 
     async def _anchor(self, command: Command, partition: int, deadline: float) -> None:
-        """Anchor a command of one partition whose caller has chosen its id, and so may repeat it at any gateway."""
+        """Anchor a command of one partition whose caller has chosen its ID, and so may repeat it at any gateway.
+
+        The replicas can usually find the anchor of the first attempt while they apply the command, at no extra commit.
+        """
         if can_find_anchor(command.anchor_ms, command.owner, self._topology().feature_level):
             command.anchor_ms = await sending_time_ms(self.router, group_of_partition(partition), deadline)
             command.finds_anchor = True
@@ -309,6 +231,26 @@ class Gateway:
         command.anchor_ms = await first_anchor_ms(
             self.router, group_of_partition(partition), command.request_id, command.anchor_ms, command.owner, deadline
         )
+
+    async def _read_and_mutate(
+        self, request: MutationRequest, deadline: float, user: Permissions | None
+    ) -> MutationResponse:
+        """Serve `return_previous`. This is a transaction, whose outcome keeps the previous record for a retry."""
+        mutation, previous = MUTATIONS[type(request)], None
+        steps = [encode_operation(READ, request.key), operation_of(request, self.limits)]
+        outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
+        if outcome.results and outcome.results[-1].refusal:
+            raise refusal_of(outcome.results[-1], header.log_time_ms, user)
+        try:
+            read, result = outcome.results
+            if read.row is not None:
+                fill_record(previous := kv_pb2.Record(), request.key, decode_row(read.row))
+        except ValueError as error:
+            raise unreadable("the outcome of the command", error) from error
+        response = mutation.response(version=result.version, header=header, previous=previous)
+        for name in mutation.results:
+            setattr(response, name, getattr(result, name))
+        return response
 
     async def _patch_and_read(
         self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
@@ -325,6 +267,8 @@ class Gateway:
             raise unreadable("the outcome of the command", error) from error
         return kv_pb2.PatchResponse(version=result.version, header=header, record=record)
 
+    # Transactions
+
     async def transact(
         self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.TransactResponse:
@@ -339,7 +283,7 @@ class Gateway:
             await next_slice()  # planning and proposing parse it again (P8)
         keys, reads = keys_of_transaction(request), reads_in(request.when[:])
         validation = None
-        if reads and spans_shards(reads):
+        if reads and spans_shards(reads):  # its queries have read several partitions, and must still have their results
             if feature_level < CROSS_SHARD_QUERIES_LEVEL:
                 raise not_enabled(CROSS_SHARD_QUERIES_LEVEL, feature_level)
             conditions = unlocked_conditions(request)
@@ -356,9 +300,49 @@ class Gateway:
         outcome, header = await self._propose_transaction(request, keys, lists, deadline, user, validation)
         return transact_response(request, outcome, header, user)
 
+    async def _propose_transaction(
+        self,
+        request: MutationRequest | kv_pb2.TransactRequest,
+        keys: Sequence[bytes],
+        lists: Sequence[Sequence[bytes]],
+        deadline: float,
+        user: Permissions | None,
+        validation: Validation | None = None,
+    ) -> tuple[Outcome, kv_pb2.Header]:
+        """Execute a transaction on `keys`, with the request ID and the anchor of `request`.
+
+        `lists` are its encoded comparisons, and the operations of its two branches. In one partition it is a single
+        command. Otherwise, or if it must validate queries across shards, the coordinator commits it in two phases.
+        """
+        topology, transaction = self._topology(), encode_transaction(keys[0], *lists)
+        check_enabled(transaction, topology.feature_level)
+        partition = partition_of(keys[0], topology.partitions)
+        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
+        owner = owner_at(topology.feature_level, user)
+        has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
+        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
+        needs_anchor = bool(request.request_id) and lacks_anchor(command.anchor_ms)
+        other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
+        is_one_command = other_key is None and validation is None
+        if is_one_command:
+            if needs_anchor:
+                await self._anchor(command, partition, deadline)
+            applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
+            return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
+
+        if needs_anchor:
+            await self._learn_anchor(command, partition, deadline)
+        if other_key is not None and topology.feature_level < TRANSACTIONS_LEVEL:
+            raise cross_partition(keys[0], other_key, topology.partitions)
+        make_plan = plan_transaction if validation is None else plan_across_shards
+        plan = make_plan(command, keys, lists, topology.partitions)
+        outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
+        return outcome, header_of(partition, topology, log_time_ms)
+
     async def _compare_without_log(
         self, validation: Validation, key: bytes, deadline: float
     ) -> kv_pb2.TransactResponse:
+        """Answer a transaction that only checks what it has read. It changes nothing, so it needs no command."""
         topology = self._topology()
         partition = partition_of(key, topology.partitions)
         succeeded = await validation.holds()
@@ -394,6 +378,8 @@ class Gateway:
         header = header_of(partition, topology, applied.log_time_ms)
         return resolve_response(completed or msgspec.structs.replace(outcome, results=()), header, user)
 
+    # Queries
+
     async def get_by_index(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.GetByIndexResponse:
@@ -408,7 +394,10 @@ class Gateway:
     async def _index_page(
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None
     ) -> kv_pb2.GetByIndexResponse:
-        """Plan the query, and read a page by that plan. `offers_shares` invites the client to merge pages itself."""
+        """Plan the query, and read a page by that plan.
+
+        `offers_shares` tells the Python client that it may ask the leaders for partial results, and merge them itself.
+        """
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
         answer = partial(index_page, self._pipeline, request, topology, deadline, user)
@@ -453,6 +442,8 @@ class Gateway:
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
         return await index_sizes(self._scatter_gather, request, self._topology(), deadline)
+
+    # Bulk operations and batches
 
     async def delete_range(
         self, request: kv_pb2.DeleteRangeRequest, deadline: float, user: Permissions | None = None
@@ -513,38 +504,111 @@ class Gateway:
                     result.get.last_ticket = self.turns.last_ticket(operation.get.key)
         return response
 
-    async def _propose_transaction(
-        self,
-        request: MutationRequest | kv_pb2.TransactRequest,
-        keys: Sequence[bytes],
-        lists: Sequence[Sequence[bytes]],
-        deadline: float,
-        user: Permissions | None,
-        validation: Validation | None = None,
-    ) -> tuple[Outcome, kv_pb2.Header]:
-        """Execute encoded comparisons and branches on `keys`, with the request_id and the anchor of `request`."""
-        topology, transaction = self._topology(), encode_transaction(keys[0], *lists)
-        check_enabled(transaction, topology.feature_level)
-        partition = partition_of(keys[0], topology.partitions)
-        request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
-        owner = owner_at(topology.feature_level, user)
-        has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
-        command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
-        needs_anchor = bool(request.request_id) and lacks_anchor(command.anchor_ms)
-        other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
-        if other_key is None and validation is None:
-            if needs_anchor:
-                await self._anchor(command, partition, deadline)
-            applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
-            return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
-        if needs_anchor:
-            await self._learn_anchor(command, partition, deadline)
-        if other_key is not None and topology.feature_level < TRANSACTIONS_LEVEL:
-            raise cross_partition(keys[0], other_key, topology.partitions)
-        make_plan = plan_transaction if validation is None else plan_across_shards
-        plan = make_plan(command, keys, lists, topology.partitions)
-        outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
-        return outcome, header_of(partition, topology, log_time_ms)
+    # Wiring
+
+    def _build_leader_side(self, host: GatewayHost) -> LocalHistory:
+        """Build what serves the groups that this node leads, to its own gateway and to those of other nodes."""
+        self.local_queries = LocalQueries(
+            groups=host.groups,
+            replica_set=host.replica_set,
+            supervisor=host.supervisor,
+            timeout_factor=host.timeout_factor,
+        )
+        history = LocalHistory(
+            groups=host.groups,
+            proposals=host.proposals,
+            replica_set=host.replica_set,
+            local_queries=self.local_queries,
+            engine=host.engine,
+            clock=host.clock,
+            topology=host.topology,
+        )
+        self.leader = LeaderService(
+            groups=host.groups,
+            proposals=host.proposals,
+            queries=self.local_queries,
+            history=history,
+            limits=host.limits,
+            clock=host.clock,
+        )
+        return history
+
+    def _build_write_path(self, host: GatewayHost) -> None:
+        """Build the router, and the services for transactions on top of it."""
+        rng, supervisor, factor = host.rng, host.supervisor, host.timeout_factor
+        self.router = router = Router(
+            groups=host.groups,
+            proposals=host.proposals,
+            liveness=host.liveness,
+            proximity=host.proximity,
+            exchange=host.exchange,
+            retry_policy=RetryPolicy(config=host.retries, clock=host.clock, rng=rng),
+            rng=rng,
+        )
+        self.leader_cache = router.leader_cache
+        self.observers = Observers(
+            groups=host.groups,
+            queries=self.local_queries,
+            engine=host.engine,
+            topology=host.topology,
+            rng=rng,
+            timeout_factor=factor,
+        )
+        self.coordinator = Coordinator(
+            router=router,
+            predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
+            topology=host.topology,
+            supervisor=supervisor,
+            rng=rng,
+            timeout_factor=factor,
+        )
+        self.submitter = Submitter(router=router, coordinator=self.coordinator)
+        self.resolver = Resolver(
+            router=router,
+            coordinator=self.coordinator,
+            topology=host.topology,
+            supervisor=supervisor,
+            timeout_factor=factor,
+        )
+        self.turns = TransactionTurns(limits=host.limits, clock=host.clock)
+
+    def _build_queries(self, host: GatewayHost) -> None:
+        router, local_queries, limits = self.router, self.local_queries, host.limits
+        self._scatter_gather = ScatterGather(router=router, local_queries=local_queries, limits=limits)
+        self._planner = Planner(self._scatter_gather)
+        self.local_claims = LocalClaims(
+            router=router,
+            local_queries=local_queries,
+            replica_set=host.replica_set,
+            engine=host.engine,
+            topology=host.topology,
+        )
+        usage_pages = UsagePages(groups=host.groups, replica_set=host.replica_set, local_queries=local_queries)
+        self.usage = UsageCounts(
+            router=router, pages=usage_pages, topology=host.topology, limits=limits, supervisor=host.supervisor
+        )
+        self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
+        self.routes = self._pipeline.routes
+        self.coalescer = LookupCoalescer(limits=limits, clock=host.clock)
+        self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner)
+        self._guarded_queries = GuardedQueries(
+            scatter_gather=self._scatter_gather, planner=self._planner, turns=self.turns
+        )
+        self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
+
+    def _build_bulk_operations(self, host: GatewayHost) -> None:
+        scatter_gather, planner, limits, rng = self._scatter_gather, self._planner, host.limits, host.rng
+        self.further_operations = 0
+        """How many operations have arrived in batches, not counting the first operation of each batch."""
+        self._batch_memory = ResponseMemory(limits.gathered_bytes_max)
+        self._range_deletes = RangeDeletes(router=self.router, limits=limits, rng=rng)
+        key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
+        self._filtered_deletes = FilteredDeletes(scatter_gather=scatter_gather, planner=planner, deletes=key_pages)
+        self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=planner, deletes=key_pages)
+        self._match_patches = MatchPatches(scatter_gather=scatter_gather, planner=planner, pages=key_pages)
+        self._first_patches = FirstPatches(
+            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits, rng=rng
+        )
 
 
 def resolve_response(outcome: Outcome, header: kv_pb2.Header, user: Permissions | None) -> kv_pb2.ResolveResponse:
