@@ -1,10 +1,19 @@
 """Takes each client request from an interface (gRPC, direct, REST or console) to its handler in methods.py.
 
-The interface makes a `Caller` and calls `admit` before it receives the request. Then it passes the request to `call`,
-`stream` or `watch`, which apply the limits, permissions, deadline, audit log and metrics. Start with `Dispatcher.call`.
+All interfaces share these rules: readiness, authentication, permissions, limits, deadlines, the audit log and metrics.
+An interface describes the client as a `Caller`, and calls `admit` before it receives the request, so that a refusal is
+cheap. It then passes the request to `call`, `stream` or `watch`. Start reading at `Dispatcher.call`.
 
-A *lane* is the admission queue for one kind of request (admission/admission.py). A *stock client* is a gRPC client
-other than Ringhold's own, and may not fail over. docs/reference/errors.md lists the errors.
+Three limits protect the node from overload:
+
+* A *lane* is the queue for one kind of request, such as writes. It runs only as many as the node completes quickly
+  (admission/admission.py). A Get has no lane.
+* The *fair share* divides the requests in flight between callers, once the node is busy (admission/fair_share.py).
+* A response is *held*, which means that its memory is counted, until the client has read it. A caller with too many
+  unread bytes is refused (admission/unread_answers.py).
+
+A *stock client* is a gRPC client other than Ringhold's own. It may not try another node after a refusal, so it is still
+served while the node starts or stops. docs/reference/errors.md lists the errors.
 """
 
 import asyncio
@@ -60,6 +69,9 @@ START_WAIT_RATIO = 0.8
 """A stock client's call waits this share of its timeout for a starting node, at most START_WAIT_S_MAX. The rest is for
 the request itself, or for a retry at another node."""
 
+NEVER_SAMPLED = -1
+"""Stands for the requests until the next sample while there is no observer. Counting it down never reaches 0."""
+
 Release: TypeAlias = Callable[..., None]
 """Releases what `Dispatcher.hold` has counted. It ignores its arguments."""
 
@@ -110,35 +122,14 @@ class Dispatcher:
         self._limits = limits
         self._clock = clock
         self._supervisor = supervisor
-        self._until_sample, self._observed_from_s = -1, inf  # -1 never counts down to 0: no observer yet
+        self._until_sample = NEVER_SAMPLED
+        """The number of requests until the observer gets the next one as a sample."""
+        self._observed_from_s = inf
+        """The observer also gets every request that takes at least this long."""
 
     def report_to(self, observer: RequestObserver) -> None:
         """Have `call` pass a sample of its requests, and the slow ones, to an observer."""
         self._observer, self._until_sample, self._observed_from_s = observer, 1, observer.ended_from_s
-
-    async def wait_for_start(self, caller: Caller, timeout_s: float | None) -> None:
-        """Hold a stock client's call until the node is ready, for a limited time. `admit` then decides."""
-        assert self._lifecycle is not None
-        ended = self._lifecycle.startup_ended
-        self.is_starting = not ended.is_set()
-        if not self.is_starting or not caller.is_stock_client:
-            return
-        if self.counters.in_flight >= self._limits.requests_in_flight_max:
-            return
-        wait_s = START_WAIT_S_MAX if timeout_s is None else min(START_WAIT_S_MAX, START_WAIT_RATIO * timeout_s)
-        self.counters.in_flight += 1
-        try:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(wait_s):
-                    await ended.wait()
-        finally:
-            self.counters.in_flight -= 1
-
-    def _serves_while_stopping(self, method: Method, caller: Caller) -> bool:
-        """Whether a stopping node still serves this call. A stock client gets GOAWAY instead of a refusal."""
-        if method.kind in {"stream", "watch"}:  # it would end at once, and too late for the client's retry policy
-            return False
-        return self._lifecycle is not None and self._lifecycle.is_finishing_requests and caller.is_stock_client
 
     def admit(self, method: Method, caller: Caller) -> None:
         """Identify a caller. Raises RingholdError, for the interface to count, if all its requests would be refused."""
@@ -156,20 +147,6 @@ class Dispatcher:
             raise overloaded(self._fair_share.hard_max)
         self._access.identify(method, caller)
 
-    def check_unreceived(self, method: Method, caller: Caller, timeout_s: float | None) -> None:
-        """Refuse a request before receiving it if its lane is full. The interface counts the RingholdError.
-
-        This is for interfaces where receiving a request is much of the cost of refusing it (P13).
-        """
-        assert method.lane is not None, "only a method with a lane waits"
-        try:
-            self.admission.lanes[method.lane].check_unreceived(
-                caller.name, self._time_allowed_s(timeout_s), caller.refusals
-            )
-        except RingholdError:
-            self.counters.methods[method.name].latency.observe(0.0)  # alerts divide the refusals by this count
-            raise
-
     @overload
     async def call(self, method: Method, request: bytes, caller: Caller, timeout_s: float | None) -> bytes: ...
     @overload
@@ -181,28 +158,31 @@ class Dispatcher:
 
         The interface must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
         """
-        # `counted_as`: the caller's name once it counts in the fair share. `lane`: set once the request runs in one.
-        counters, unread, counted_as, lane = self.counters, self.counters.unread_answers, "", None
+        counters, unread = self.counters, self.counters.unread_answers
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         method_counters = counters.methods[method.name]
-        began_at = now = self._clock.now()
+        arrived_at = started_at = self._clock.now()
+        # What the request has acquired or learned so far, for the `finally` block.
+        fair_share_name, running_in = "", None
         deadline, message, response, request_id, reason = 0.0, None, None, b"", "CANCELLED"
         counters.in_flight += 1
         try:
-            deadline = now + self._time_allowed_s(timeout_s)
-            if counters.in_flight > self._fair_share.counted_from:
-                counted_as = self._take_fair_share(method, caller)
+            # 1. Wait for a turn. The request is not parsed until it has one, so that a refusal is cheap (P13).
+            deadline = arrived_at + self._time_allowed_s(timeout_s)
+            is_busy = counters.in_flight > self._fair_share.counted_from
+            if is_busy:
+                fair_share_name = self._take_fair_share(method, caller)
             if method.lane is not None:
-                own_lane = self.admission.lanes[method.lane]
-                if not own_lane.try_start(size):
-                    # The request is not parsed until it has its turn, so that a refusal is cheap (P13).
-                    counted_as = counted_as or self._take_fair_share(method, caller)
-                    await own_lane.wait(size, counted_as, deadline - now, caller.refusals)
-                    lane, now = own_lane, self._clock.now()
-                    check_still_awaited(caller, deadline - now)
-                lane = own_lane
+                lane = self.admission.lanes[method.lane]
+                if lane.try_start(size):
+                    running_in = lane
+                else:
+                    fair_share_name = fair_share_name or self._take_fair_share(method, caller)
+                    await lane.wait(size, fair_share_name, deadline - arrived_at, caller.refusals)
+                    running_in, started_at = lane, self._clock.now()
+                    check_still_awaited(caller, deadline - started_at)
 
-            # Time has passed since `admit`: the node may be stopping by now, and the rules may have changed.
+            # 2. Check the caller again. Since `admit`, the node may have begun to stop, and the rules may have changed.
             try:
                 self._check_ready()
             except Unavailable:
@@ -211,24 +191,36 @@ class Dispatcher:
             self._access.identify(method, caller)
             if unread.bytes:
                 unread.check(caller.name)
+
+            # 3. Parse and authorize the request. The observer samples some for `ringhold top` and for traces.
             message = self._parse(method, request, size)
             self._until_sample -= 1
             if not self._until_sample:
-                self._until_sample = self._observer.begin(method, message, caller, deadline, began_at)
+                self._until_sample = self._observer.begin(method, message, caller, deadline, arrived_at)
             if (user := caller.permissions) is not None:
                 self._access.authorize(method, message, caller)
-
             handler = self._handler_for(method, request, caller) if method.for_unnamed else self.handlers[method]
-            if method.takes_request_id and caller.is_grpc:
+            if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header
                 request_id = self._request_ids.adopt(method, message, caller)
                 if request_id and not hasattr(message, "request_id"):
                     handler = partial(handler, request_id=request_id)
-            if method.kind == "change":
+
+            # 4. Run the handler.
+            is_audited = method.kind == "change"
+            if not is_audited and method.later_lane is None:
+                if user is None or not method.takes_user:
+                    response = await handler(message, deadline)
+                elif method.operation_checks is None and not (user.reserved_names and method.mutates):
+                    response = await handler(message, deadline, user)
+                else:  # a user's batch, or a write that might take the name of another user's index
+                    response = await self._run_checked(method, message, caller, deadline, handler)
+            elif is_audited:  # an administrator changes the cluster, its users or its indexes
                 response = await self._access.run_change(method, message, caller, deadline, handler)
-            elif method.later_lane is not None:
+            else:  # a lookup, which moves to another lane if it has many matches
+                assert method.later_lane is not None
                 change = LaneChange(
-                    lane=lane,
-                    started_at=now,
+                    lane=running_in,
+                    started_at=started_at,
                     target=self.admission.lanes[method.later_lane],
                     size=size,
                     caller=caller,
@@ -238,14 +230,9 @@ class Dispatcher:
                 try:
                     response = await handler(message, deadline, user, change.move)
                 finally:
-                    lane, now = change.lane, change.started_at
-            elif user is None or not method.takes_user:
-                response = await handler(message, deadline)
-            elif method.operation_checks is None and not (user.reserved_names and method.mutates):
-                response = await handler(message, deadline, user)
-            else:
-                response = await self._run_checked(method, message, caller, deadline, handler)
+                    running_in, started_at = change.lane, change.started_at
 
+            # 5. Encode the response. A large one needs room among the caller's unread responses.
             sent = response.SerializeToString() if isinstance(request, bytes) else response
             if unread.bytes and size_of(sent) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
@@ -253,25 +240,31 @@ class Dispatcher:
             reason = OK
         except Exception as error:
             reason = error.reason if isinstance(error, RingholdError) else Reason.UNKNOWN
-            if request_id and isinstance(error, InDoubt):
+            if request_id and isinstance(error, InDoubt):  # with an ID, the client may safely retry elsewhere
                 raise self.count_error(method, as_repeatable(error)) from None
             raise self.count_error(method, error) from None
         finally:
-            took_s = self._clock.now() - began_at
+            # 6. Release what the request holds, also if it was cancelled, and report it if it was slow.
+            took_s = self._clock.now() - arrived_at
             method_counters.latency.observe(took_s)
             counters.in_flight -= 1
-            if counted_as:
-                self._fair_share.remove(counted_as)
-            if lane is not None:
-                lane.finish(size, now)
+            if fair_share_name:
+                self._fair_share.remove(fair_share_name)
+            if running_in is not None:
+                running_in.finish(size, started_at)
             if took_s >= self._observed_from_s:
-                queue_s = took_s if method.lane is not None and lane is None else now - began_at
-                ended = EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s, response)
+                ended_in_queue = method.lane is not None and running_in is None
+                queue_s = took_s if ended_in_queue else started_at - arrived_at
+                ended = EndedRequest(method, message, caller, deadline, reason, arrived_at, queue_s, took_s, response)
                 self._observer.end(ended)
         return sent
 
     def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
-        """The handler, adapted for an earlier client. Those use only gRPC or direct connections, which pass bytes."""
+        """The handler of a method, with an adapter around it if the caller is a Python client of an earlier release.
+
+        Clients up to 0.3.0 do not name their release, hence `for_unnamed`. REST has no such clients, and passes
+        messages instead of bytes.
+        """
         assert method.for_unnamed is not None
         handler: Handler = self.handlers[method]
         if not isinstance(request, bytes):
@@ -330,6 +323,48 @@ class Dispatcher:
             if counted_as:
                 self._fair_share.remove(counted_as)
 
+    # Starting, stopping and early refusals
+
+    async def wait_for_start(self, caller: Caller, timeout_s: float | None) -> None:
+        """Hold a stock client's call until the node is ready, for a limited time. `admit` then decides."""
+        assert self._lifecycle is not None
+        ended = self._lifecycle.startup_ended
+        self.is_starting = not ended.is_set()
+        if not self.is_starting or not caller.is_stock_client:
+            return
+        if self.counters.in_flight >= self._limits.requests_in_flight_max:
+            return
+        wait_s = START_WAIT_S_MAX if timeout_s is None else min(START_WAIT_S_MAX, START_WAIT_RATIO * timeout_s)
+        self.counters.in_flight += 1
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s):
+                    await ended.wait()
+        finally:
+            self.counters.in_flight -= 1
+
+    def _serves_while_stopping(self, method: Method, caller: Caller) -> bool:
+        """Whether a stopping node still serves this call. A stock client gets GOAWAY instead of a refusal."""
+        if method.kind in {"stream", "watch"}:  # it would end at once, and too late for the client's retry policy
+            return False
+        return self._lifecycle is not None and self._lifecycle.is_finishing_requests and caller.is_stock_client
+
+    def check_unreceived(self, method: Method, caller: Caller, timeout_s: float | None) -> None:
+        """Refuse a request before receiving it if its lane is full. The interface counts the RingholdError.
+
+        This is for interfaces where receiving a request is much of the cost of refusing it (P13).
+        """
+        assert method.lane is not None, "only a method with a lane waits"
+        try:
+            self.admission.lanes[method.lane].check_unreceived(
+                caller.name, self._time_allowed_s(timeout_s), caller.refusals
+            )
+        except RingholdError:
+            self.counters.methods[method.name].latency.observe(0.0)  # alerts divide the refusals by this count
+            raise
+
+    # The memory of responses that clients have not read yet
+
     def hold(self, size: int, caller: Caller) -> Release:
         """Count a request as in flight, and `size` bytes as unread, until the client has read the response."""
         name = caller.name
@@ -362,6 +397,8 @@ class Dispatcher:
         self._fair_share.admit(name, self.counters.in_flight + 1)  # only to raise; `hold` counts it
         self._fair_share.remove(name)
         return self.hold(size, caller)
+
+    # Steps of a call
 
     def count_error(self, method: Method, error: Exception) -> RingholdError:
         """Count an error, and return it for the client. An unexpected one, a bug, must not stop the node (P11)."""
