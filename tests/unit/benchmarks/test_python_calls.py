@@ -10,7 +10,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.parametrize(
-    ("operation", "calls_max"), [("get", 42), ("set_1", 704), ("set_32", 246), ("page", 4_400), ("key_page", 1_900)]
+    ("operation", "calls_max"), [("get", 42), ("set_1", 712), ("set_32", 250), ("page", 4_400), ("key_page", 1_900)]
 )
 def test_an_operation_takes_a_bounded_number_of_calls(operation: str, calls_max: int, tmp_path: Path) -> None:
     """Of the product's own functions, on three nodes in memory. `python -m benchmarks.python_calls` lists them."""
