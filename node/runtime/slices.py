@@ -27,9 +27,6 @@ SLICE_S_MAX = 0.005
 COMMANDS_S_MAX = 0.02
 """The limit to check, prepare and apply commands. Ordinary ones use up the work first, so batches stay large."""
 
-SHORT_SLICES_MAX = 8
-"""A computation with more slices is *long*. Higher: more work is spent on those that will not finish in time."""
-
 ITEM_WORK = 256
 """The work of a little Python for one item, such as a record of a page or a result of a batch."""
 
@@ -131,18 +128,14 @@ async def with_pauses(
     work_max: int = 0,
     pause: Callable[[], Awaitable[object]] = next_slice,
     large_turns: asyncio.Semaphore | None = None,
-    long_turns: asyncio.Semaphore | None = None,
     until: float = inf,
 ) -> Result:
     """Run a computation, and wait for `pause` after each slice. Raises TimeoutError at `until`, a time of the loop.
 
-    From its first NEEDS_MEMORY on, it holds one of the `large_turns`. After SHORT_SLICES_MAX slices, it needs one of
-    the `long_turns` to go on, so that long computations finish a few at a time instead of all late. One with a large
-    turn needs no long one, because the holders of those may be waiting for it.
+    From its first NEEDS_MEMORY on, it holds one of the `large_turns`.
     """
     slice_ = Slice(work_max=work_max)
-    held = held_long = None
-    slices = 1
+    held = None
     try:
         needs_memory = slice_.advance(steps)  # most end here, and need no timer
         async with asyncio.timeout_at(None if until == inf else until):
@@ -150,11 +143,7 @@ async def with_pauses(
                 if needs_memory and large_turns is not None and held is None:
                     await large_turns.acquire()
                     held = large_turns
-                if slices == SHORT_SLICES_MAX and long_turns is not None and held is None:
-                    await long_turns.acquire()
-                    held_long = long_turns
                 await slice_.pause(pause)
-                slices += 1
                 needs_memory = slice_.advance(steps)
     except StopIteration as end:
         result: Result = end.value
@@ -163,5 +152,3 @@ async def with_pauses(
         steps.close()  # the traceback of an error would keep what they hold
         if held is not None:
             held.release()
-        if held_long is not None:
-            held_long.release()

@@ -70,10 +70,6 @@ QUERIES_AT_ONCE_MAX = 32
 LARGE_QUERIES_MAX = 2
 """The queries that may parse large records at once (P12). With two, one slow filter does not block all others."""
 
-LONG_QUERIES_MAX = 4
-"""The long reads that share the CPU. Later ones wait, or else all of a burst would miss their deadlines (P13).
-A gateway always runs this many queries. With fewer, a few slow sorts would hold up queries that it has admitted."""
-
 MATCH_WORK = 256
 """The work of finding and merging a match; half as much in one group. A page that exceeds a slice yields first."""
 
@@ -156,7 +152,6 @@ class LocalQueries:
         self._confirm_s_max = CONFIRM_S_MAX * timeout_factor
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
         self._large_turns = asyncio.Semaphore(LARGE_QUERIES_MAX)
-        self._long_turns = asyncio.Semaphore(LONG_QUERIES_MAX)
         self._backlog = 0
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self._led: tuple[int, ...] = ()
@@ -392,13 +387,7 @@ class LocalQueries:
                 if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
                     await self._prefetch_seeks(groups, spec, until)
                 steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
-                result: Any = await with_pauses(
-                    steps,
-                    pause=pause,
-                    large_turns=self._large_turns,
-                    long_turns=self._long_turns_for(spec),
-                    until=until,
-                )
+                result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
                 if spec.result.aggregate is not None:
                     part, counts, examined = result
                     found = NodeMatches([(b"", part)], has_more=False, examined=examined)
@@ -415,12 +404,6 @@ class LocalQueries:
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         found = found if spec.source is planned else found._replace(is_narrowed=True)
         return NodeAnswer(found, refused, viewed.selected.behind_ms, lost, counts)
-
-    def _long_turns_for(self, spec: QuerySpec) -> asyncio.Semaphore | None:
-        """None for an aggregate, whose page ends in time anyway, and while reads wait for a disk that serves many."""
-        if spec.result.aggregate is not None or self._groups.page_warming.is_cold:
-            return None
-        return self._long_turns
 
     async def _prefetch_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Prefetch the place at which the query begins in each group."""

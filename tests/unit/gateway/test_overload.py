@@ -5,13 +5,14 @@ from functools import partial
 
 import pytest
 from support.busy_node import goodput, now, open_loop, reasons
+from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
-from support.virtual_time import end_tasks, pass_time, virtual_time
+from support.virtual_time import end_tasks, pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import InDoubt, KeyNotFound
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, Reply, Request
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.query.leader import local_query
 
 
@@ -108,6 +109,28 @@ async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, m
     assert reasons(steady) == {"OK", "OVERLOADED"}
     assert max(each.seconds for each in steady) < 1
     assert goodput(results, begin + 5, begin + 8) >= 0.8 * 50
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_page_of_records_does_not_wait_for_long_sorts() -> None:
+    """It shares the leader with them, and ends first although it begins last."""
+    async with small_cluster("a") as cluster:
+        gateway, ended = cluster.nodes["a"].gateway, []
+        await cluster.store(*(set_request(b"%d" % at, b'{"n": %d}' % at, {"i": b"v"}) for at in range(1_000)))
+
+        async def sort() -> None:
+            request = queries_pb2.QueryRequest(criteria={"allow_scan": True}, order_by=["n"], limit=1)
+            await gateway.query(request, cluster.deadline)
+            ended.append("sort")
+
+        sorts = asyncio.gather(*(sort() for _ in range(4)))
+        await run_ready_tasks(10)
+        page = kv_pb2.GetByIndexRequest(index="i", equals=b"v", with_records=True, limit=400)
+        await gateway.get_by_index(page, cluster.deadline)
+        ended.append("page")
+        await sorts
+    assert ended == ["page"] + ["sort"] * 4
 
 
 @virtual_time

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE
-from ringhold.node.runtime.slices import SHORT_SLICES_MAX, Slice, with_pauses
+from ringhold.api._internal.slicing import NEEDS_MEMORY
+from ringhold.node.runtime.slices import Slice, with_pauses
 
 ROOT = Path(__file__).parents[3]
 
@@ -138,37 +138,3 @@ async def test_a_computation_that_times_out_gives_up_its_memory_and_its_turn():
     with pytest.raises(TimeoutError):
         await running
     assert (turns.locked(), steps.gi_frame) == (False, None)
-
-
-def slices_of_work(count, needs_memory_at=None):
-    for number in range(count):
-        yield NEEDS_MEMORY if number == needs_memory_at else WORK_PER_SLICE
-
-
-@virtual_time
-async def test_long_computations_finish_in_order_and_a_short_one_passes_them():
-    """The turn of one that is cancelled goes to the next."""
-    turns, ended = asyncio.Semaphore(1), []
-
-    async def run(name, slices):
-        await with_pauses(slices_of_work(slices), pause=lambda: pass_time(1), long_turns=turns)
-        ended.append(name)
-
-    sizes = {"cancelled": 100, "first": 5 * SHORT_SLICES_MAX, "second": SHORT_SLICES_MAX, "short": SHORT_SLICES_MAX - 1}
-    cancelled, *others = [asyncio.ensure_future(run(*each)) for each in sizes.items()]
-    await pass_time(2 * SHORT_SLICES_MAX)
-    assert ended == ["short"]
-    cancelled.cancel()
-    await asyncio.gather(*others)
-    assert ended == ["short", "first", "second"]
-    assert not turns.locked()
-
-
-@virtual_time
-async def test_the_two_kinds_of_turns_cannot_deadlock():
-    """One computation has the long turn and needs the large one, whose holder has become long meanwhile."""
-    turns = {"large_turns": asyncio.Semaphore(1), "long_turns": asyncio.Semaphore(1)}
-    both = [slices_of_work(3 * SHORT_SLICES_MAX, needs_memory_at=at) for at in (SHORT_SLICES_MAX + 1, 0)]
-    async with asyncio.timeout(100):
-        await asyncio.gather(*(with_pauses(steps, pause=lambda: pass_time(1), **turns) for steps in both))
-    assert not any(each.locked() for each in turns.values())
