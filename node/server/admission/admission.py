@@ -286,9 +286,10 @@ class Lane:
     def _timeout_to_meet_s(self) -> float:
         """The timeout of the most patient caller that waits, so that an impatient one does not throttle the others.
 
-        Writes have none: they share commits, so running fewer of them would complete fewer.
+        Only large lookups have one. Other requests often take long for reasons that a lower limit does not cure, such
+        as a distant leader or a shared commit. Running fewer of them would then complete fewer.
         """
-        if self.name in ("writes", "batches"):
+        if self.name != "large_lookups":
             return inf
         return max([self._longest_timeout_s, *(each.timeout_s for each in self.waiting)]) or inf
 

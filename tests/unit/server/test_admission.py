@@ -50,16 +50,25 @@ async def test_a_few_expensive_queries_are_still_refused_at_once() -> None:
 
 
 @virtual_time
-async def test_queries_with_a_short_timeout_finish_under_overload() -> None:
-    """The timeout allows for ten queries in a row, but is shorter than the usual latency and wait together."""
-    node = BusyNode(capacity=30, lane="queries")
+async def test_large_lookups_with_a_short_timeout_finish_under_overload() -> None:
+    """The timeout allows for ten lookups in a row, but is shorter than the usual latency and wait together."""
+    node = BusyNode(capacity=30, lane="large_lookups")
     requests = await open_loop(partial(node.serve, timeout_s=1 / 3), 90, 4)
     assert goodput(requests, 2, 4) >= 0.9 * 30
 
 
 @virtual_time
+async def test_queries_that_meet_a_short_timeout_are_not_throttled() -> None:
+    """They wait for a distant leader, while Gets keep the node busy for 70 % of the time."""
+    node = BusyNode(capacity=2_000, lane="queries", commit_s=0.1)
+    gets = open_loop(partial(node.compute, 0.007), 100, 2)
+    requests, _ = await asyncio.gather(open_loop(partial(node.serve, timeout_s=0.25), 200, 2), gets)
+    assert goodput(requests, 1, 2) >= 0.95 * 200
+
+
+@virtual_time
 async def test_an_impatient_caller_does_not_lower_the_limit_for_patient_ones() -> None:
-    node = BusyNode(capacity=100, lane="queries")
+    node = BusyNode(capacity=100, lane="large_lookups")
     impatient = open_loop(partial(node.serve, caller="b", timeout_s=0.05), 20, 2)
     load = asyncio.gather(open_loop(node.serve, 150, 2), impatient)
     await pass_time(2)
