@@ -65,8 +65,8 @@ LARGE_SHARE_MAX = 0.75
 CALM_INTERVALS = 10
 """After this many intervals without need for a limit, a lane stops measuring."""
 
-LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16), "large_lookups": (1, 1)}
-"""The lowest and the initial limit of each lane, as costs."""
+LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16), "large_lookups": (2, 2)}
+"""The lowest and the initial limit of each lane, as costs. With two, one huge lookup does not block all large ones."""
 
 
 @dataclass(slots=True)

@@ -125,6 +125,14 @@ async def test_patient_callers_all_get_their_answers():
 
 
 @virtual_time
+async def test_one_caller_of_huge_lookups_does_not_block_other_large_ones():
+    node = Node()
+    huge = repeatedly(1, partial(node.look_up, 5 * LARGE, timeout_s=30), 2)
+    _, others = await asyncio.gather(huge, open_loop(partial(node.look_up, 2, timeout_s=0.3), 4, 2))
+    assert reasons(others) == {"OK"}
+
+
+@virtual_time
 async def test_lookups_that_wait_for_distant_leaders_run_side_by_side():
     """The node is idle, so the limit grows. One after the other, they would take 20 s."""
     node = Node(page_s=0.0001, distance_s=0.1)
@@ -135,10 +143,10 @@ async def test_lookups_that_wait_for_distant_leaders_run_side_by_side():
 
 @virtual_time
 async def test_callers_that_go_away_leave_no_place_taken():
-    """One runs, and the others wait."""
+    """Two run, and the others wait."""
     node = Node()
-    calls = [asyncio.ensure_future(node.look_up(LARGE)) for _ in range(3)]
-    await pass_time(3.5 * PAGE_S)
+    calls = [asyncio.ensure_future(node.look_up(LARGE)) for _ in range(4)]
+    await pass_time(4.5 * PAGE_S)
     assert len(node.dispatcher.admission.lanes["large_lookups"].waiting) == 2
     for call in calls:
         call.cancel()
