@@ -26,6 +26,9 @@ UNUSUAL_TIMEOUT = re.compile(rb" *+(\d++) *+([HMSmun]) *+")
 FIELD_NAME = re.compile(rb"[a-z0-9!#$%&'*+.^_`|~-]+|:(authority|method|path|scheme|status)")
 SHOWN_NAME_BYTES_MAX = 64
 
+JOINING_COMMAS_MAX = 64
+"""In all binary headers of a call. Each makes a further value, and with HPACK one byte can stand for 4,000 commas."""
+
 REQUEST_ID_FIELD = REQUEST_ID_KEY.encode()
 REQUEST_ID_TEXT_BYTES_MAX = 256
 """A longer request ID is invalid. It stays among the other fields, whose total size is limited."""
@@ -127,6 +130,7 @@ def parse_request(fields: Fields) -> RequestHeaders:
         raise InvalidCall(grpc.StatusCode.INTERNAL, text, http_status=415)
 
     metadata: list[tuple[str, str | bytes]] = []
+    commas = 0
     for name, value in fields:
         if not FIELD_NAME.fullmatch(name):  # to ignore `Authorization` would let a certificate name another user
             shown = name[:SHOWN_NAME_BYTES_MAX].decode("latin-1")
@@ -141,6 +145,9 @@ def parse_request(fields: Fields) -> RequestHeaders:
         elif value.startswith(b"\0"):  # grpcio's mark for a value that is not in base64
             metadata.append((key, value[1:]))
         else:  # a proxy may have joined repeated headers with commas
+            commas += value.count(b",")
+            if commas > JOINING_COMMAS_MAX:
+                raise InvalidCall(grpc.StatusCode.INTERNAL, f"binary headers have over {JOINING_COMMAS_MAX} commas")
             metadata.extend((key, decode_binary(part)) for part in value.split(b","))
     path = named.get(b":path", b"").decode("latin-1")
     encoding = named.get(b"grpc-encoding", b"identity").decode("latin-1")

@@ -39,6 +39,7 @@ from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http2 import connection
 from ringhold.node.server.http2.call import CALL_BYTES
 from ringhold.node.server.http2.config import Http2Config
+from ringhold.node.server.http2.headers import JOINING_COMMAS_MAX
 from ringhold.node.server.http2.server import Http2Server, wait_until
 from ringhold.node.server.methods import KV, METHODS
 
@@ -301,6 +302,14 @@ async def test_repeated_headers_are_kept():
         client.message(1, b"")
         expected = [("x-a", "1"), ("x-a", "2"), ("x-b-bin", b"a"), ("x-b-bin", b"b")]
         assert (await client.frame_of(DATA)).payload[5:] == repr(expected).encode()
+
+
+@pytest.mark.parametrize(("commas", "code"), [(JOINING_COMMAS_MAX, OK), (JOINING_COMMAS_MAX + 1, INTERNAL)])
+async def test_joined_binary_values_are_limited_in_all_headers_together(commas, code):
+    async with server_with() as served, http_connection(served.port) as client:
+        client.call(1, GET, [("x-a-bin", "YQ,Yg"), ("x-b-bin", "," * (commas - 1))])
+        client.message(1, REQUEST)
+        assert (await client.status())[1] == code
 
 
 async def test_a_client_may_cancel_calls_quickly():
