@@ -5,6 +5,7 @@ import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable
 from dataclasses import dataclass
+from sys import getsizeof
 from typing import TypeAlias
 from urllib.parse import quote
 
@@ -65,6 +66,12 @@ class RequestHeaders:
 
 def size_of(fields: Iterable[tuple[bytes, bytes]]) -> int:
     return sum([len(name) + len(value) + FIELD_OVERHEAD_BYTES for name, value in fields])
+
+
+def memory_of(headers: RequestHeaders) -> int:
+    """Return the bytes that parsed headers take. Short fields and text beyond ASCII take several times their size."""
+    fields_bytes = sum([getsizeof(field) + getsizeof(field[0]) + getsizeof(field[1]) for field in headers.metadata])
+    return fields_bytes + len(headers.encoding)
 
 
 def too_much_metadata(bytes_max: int) -> InvalidCall:

@@ -296,6 +296,18 @@ async def test_unfinished_headers_count_as_buffers():
         await wait_until(lambda: not served.server.state.connections)
 
 
+@pytest.mark.parametrize(
+    ("headers", "bytes_min"),
+    [([("x-wide", "x" * 10_000 + "🙂".encode().decode("latin-1"))], 40_000), ([("x-a", "bc")] * 400, 60_000)],
+    ids=["four bytes per character", "short fields"],
+)
+async def test_large_headers_count_with_the_memory_that_they_take(headers, bytes_min):
+    async with server_with() as served, http_connection(served.port) as client:
+        client.call(1, ECHO, headers)
+        await client.sync()
+        assert served.server.state.pool.anonymous_memory.used_bytes > CALL_BYTES + bytes_min
+
+
 async def test_repeated_headers_are_kept():
     async with server_with() as served, http_connection(served.port) as client:
         client.call(1, f"/{SERVICE}/Metadata", [("x-a", "1"), ("x-a", "2"), ("x-b-bin", "YQ==, Yg")])
