@@ -208,6 +208,7 @@ def replacing(name, value):
     return replace(call_with(), fields=tuple((USUAL | {name: value}).items()))
 
 
+PADDED_MESSAGE = prefix(20, is_compressed=True) + zlib.compress(b"").ljust(20, b"\0")
 DIFFERENCES = {
     "GET": (replacing(b":method", b"GET"), "reset", "HTTP 405"),
     "unknown method": (replacing(b":method", b"post"), "status 13", "HTTP 405"),
@@ -222,6 +223,7 @@ DIFFERENCES = {
     "web page": (call_with((b"origin", b"https://a"), without=b"content-type"), "status 0", "HTTP 415"),
     "punctuation": (call_with((b"x+y", b"a")), "status 13", "status 0"),
     "joined values": (call_with((b"x-bin", b"YQ,Yg")), "status 13", "status 0"),
+    "zeros": (call_with((b"grpc-encoding", b"deflate"), body=PADDED_MESSAGE), "status 13", "status 0"),
     "unused encoding": (call_with((b"grpc-encoding", b"snappy")), "status 13", "status 0"),
     "used encoding": (call_with((b"grpc-encoding", b"snappy"), body=b"\1\0\0\0\1x"), "status 13", "status 12"),
     "truncated message": (call_with(body=prefix(5) + b"x", path=COUNT), "status 0", "status 13"),

@@ -345,6 +345,7 @@ async def test_a_client_may_cancel_calls_quickly():
         ("gzip", gzip.compress(b"cut")[:-3], INTERNAL),
         ("gzip", b"not gzip", INTERNAL),
         ("gzip", gzip.compress(b"first") + gzip.compress(b"second"), INTERNAL),
+        ("gzip", gzip.compress(b"padded") + bytes(100), OK),
         ("gzip", b"", OK),
         ("deflate", b"", OK),
         ("identity", b"", INTERNAL),
