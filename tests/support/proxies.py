@@ -63,8 +63,9 @@ def running_proxy(command: Sequence[str], folder: Path, port: int) -> Iterator[s
 def nginx(nodes: Sequence[str], folder: Path) -> Iterator[str]:
     """Runs nginx with the guide's configuration in front of the nodes. Yields its address."""
     (port,) = free_ports(1)
-    upstream = "".join(f"server {node};\n" for node in nodes)
-    guide = re.sub(r"( *server 10\.0\.0\.\d:50051;\n)+", upstream, guide_block("nginx"))
+    servers_with_same_options = r"server 10\.0\.0\.1:50051(.*);\n(?: *server 10\.0\.0\.\d:50051\1;\n)+"
+    upstream = "".join(rf"server {node}\1;\n" for node in nodes)
+    guide = re.sub(servers_with_same_options, upstream, guide_block("nginx"))
     guide = guide.replace("listen 50051", f"listen 127.0.0.1:{port}")
     assert "50051" not in guide
     (folder / "conf").write_text(NGINX_CONFIG.format(guide=guide))

@@ -1,14 +1,19 @@
 """Calls through nginx and HAProxy, which share connections among clients and judge a node by its answers."""
 
+import asyncio
 from collections import Counter
 
 import grpc
 import pytest
+from support.grpc_servers import SERVICE, add_service, echo
 from support.nodes import FEW_PARTITIONS, node_processes, running_nodes, wait_until
+from support.ports import free_ports
 from support.proxies import haproxy, haproxy_checks, nginx
 
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.node.server.http2.config import Http2Config
+from ringhold.node.server.http2.server import Http2Server
 
 TIMEOUT_S = 30
 OPTIONS = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1), ("grpc.enable_retries", 0)]
@@ -90,3 +95,31 @@ async def test_a_forbidden_header_fails_no_call_of_another_client(nodes, proxy, 
             assert await codes_of_writes(kv, 10) == {grpc.StatusCode.OK: 10}
             assert await forbidden.code() is not grpc.StatusCode.UNAVAILABLE
     assert await codes_of_writes(kv, 10) == {grpc.StatusCode.OK: 10}
+
+
+async def never_answer(_request, _context):
+    await asyncio.Event().wait()
+
+
+async def refuse_at_length(_request, context):
+    await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "~" * 8_000)
+
+
+@pytest.mark.parametrize(
+    ("method", "code"), [("Slow", grpc.StatusCode.UNAVAILABLE), ("Refuse", grpc.StatusCode.RESOURCE_EXHAUSTED)]
+)
+async def test_nginx_serves_on_after_a_slow_call_or_a_long_error_at_each_node(method, code, tmp_path):
+    """The third node is dead, and fails no call either."""
+    server = Http2Server(Http2Config())
+    add_service(server, unary={"Echo": echo, "Slow": never_answer, "Refuse": refuse_at_length})
+    ports = [server.add_insecure_port("127.0.0.1:0"), server.add_insecure_port("127.0.0.1:0"), *free_ports(1)]
+    await server.start()
+    try:
+        with nginx([f"127.0.0.1:{port}" for port in ports], tmp_path) as address:
+            async with grpc.aio.insecure_channel(address, [*OPTIONS, ("grpc.max_metadata_size", MIB)]) as channel:
+                unusual = [channel.unary_unary(f"/{SERVICE}/{method}")(b"", timeout=TIMEOUT_S) for _ in range(6)]
+                assert [await call.code() for call in unusual] == [code] * 6
+                for _ in range(6):
+                    assert await channel.unary_unary(f"/{SERVICE}/Echo")(b"x", timeout=TIMEOUT_S) == b"x"
+    finally:
+        await server.stop(0)
