@@ -223,13 +223,15 @@ def read_integer(data: bytes, position: int, mask: int) -> tuple[int, int]:
         value = data[position] & mask
         if value < mask:
             return value, position + 1
+        if (second := data[position + 1]) < 0x80:  # enough for any index
+            return value + second, position + 2
         for shift in range(0, INTEGER_BITS_MAX, 7):
             position += 1
             value += (data[position] & 0x7F) << shift
             if data[position] < 0x80:
                 return value, position + 1
     except IndexError:
-        raise CutField(position + 1) from None
+        raise CutField(len(data) + 1) from None
     raise InvalidBlock("an integer is too long")
 
 

@@ -79,15 +79,14 @@ class HeaderFrames:
         requests: Requests = {}
         position = 0
         try:
-            while True:
-                if self.open_block is None:
-                    position = self._read_frames(data, position, passed, requests)
-                if self.open_block is None:
-                    break
+            if self.open_block is None:
+                position = self._read_frames(data, position, passed, requests)
+            while self.open_block is not None:
                 position, block = self._continue_block(data, position)
                 if block is None:
                     break
                 passed.append(self._replace(*block, requests))
+                position = self._read_frames(data, position, passed, requests)
         except InvalidBlock as error:
             raise InvalidFrames(COMPRESSION_ERROR, str(error)) from None
         self._held = data[position:]

@@ -89,11 +89,11 @@ def decode_huffman(encoded: bytes) -> bytes:
     >>> decode_huffman(bytes.fromhex("a8eb10649cbf"))
     b'no-cache'
     """
-    decoded = bytearray()
+    symbols = []
     state = 0
     for byte in encoded:
-        decoded += COMPLETED_SYMBOLS[state][byte]
+        symbols.append(COMPLETED_SYMBOLS[state][byte])
         state = NEXT_STATE[state][byte]
     if state not in FINAL_STATES:
         raise InvalidBlock("a string is not valid Huffman code")
-    return bytes(decoded)
+    return b"".join(symbols)
