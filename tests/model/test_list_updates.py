@@ -85,8 +85,11 @@ NAMES, RANKS = st.sampled_from(["ann", "bob"]), st.integers(1, 2)
 FAMILIES = [Family(make, **it) for make in (pydantic_model, struct, dataclass) for it in ({}, {"id": uuid4})]
 
 
-def edit_at_random(data, family, holder, originals):
-    """Makes one edit. `originals` gets each copy, by its identity, with the object that it was made from."""
+def edit_at_random(data, family, holder, originals, loose):
+    """Makes one edit. `originals` gets each copy, by its identity, with the object that it was made from.
+
+    `loose` gets the objects that may lose their tags: those that change lists or are copied, with all that is in them.
+    """
     lines, leaves = family.lists(holder)
     group, kind, rest = (leaves, family.leaf, {})
     if not leaves or data.draw(st.booleans()):
@@ -95,6 +98,8 @@ def edit_at_random(data, family, holder, originals):
     actions = ["add", "remove", "move", "rename", "rank", "convert", "reverse", "copy"]
     action = data.draw(st.sampled_from(actions)) if source else "add"
     at, to = data.draw(st.integers(0, max(0, len(source) - 1))), data.draw(st.integers(0, len(target)))
+    is_loosened = action == "copy" or (action == "move" and source is not target)
+    loose += [source[at], *getattr(source[at], "leaves", ())] if is_loosened else []
     if action == "add":  # it resembles the others, but equals none
         text = json.dumps(family.spelled(name=data.draw(NAMES), rank=9, **rest))
         target.insert(to, load_model(kind, text.encode()))
@@ -119,20 +124,20 @@ def edit_at_random(data, family, holder, originals):
 @settings(max_examples=2 * settings().max_examples)
 @given(st.sampled_from(FAMILIES), st.data())
 def test_each_tag_ends_on_its_own_object_or_nowhere(family, data):
-    """A given object keeps its tag, a copy has that of its original or none, and a new object has none."""
+    """A given object keeps its tag within its list, a copy has that of its original or none, and a new one none."""
     stored = family.drawn_record(data)
     holder = load_model(family.model, stored)
-    given_objects = remembered(stored, holder, is_new=True)
+    given_objects = remembered(stored, holder)
     elements = family.elements(holder)
-    tags, originals = dict(zip(map(id, elements), family.tags(stored), strict=True)), {}
+    tags, originals, loose = dict(zip(map(id, elements), family.tags(stored), strict=True)), {}, []
     for _ in range(data.draw(st.integers(1, 5))):
-        edit_at_random(data, family, holder, originals)
+        edit_at_random(data, family, holder, originals, loose)
     written = ModelWriter(family.model, "refuse").encode_over(stored, holder, given_objects)
     for element, tag in zip(family.elements(holder), family.tags(written), strict=True):
         original = element
         while id(original) in originals:
             original = originals[id(original)][1]
-        assert tag == tags.get(id(original)) or (tag is None and original is not element)
+        assert tag == tags.get(id(original)) or (tag is None and id(original) in map(id, loose))
 
 
 class Member(BaseModel):
@@ -187,7 +192,7 @@ EXAMPLES = {
 def updated(model, document, change):
     stored = json.dumps(document).encode()
     value = load_model(model, stored)
-    given_objects = remembered(stored, value, is_new=True)
+    given_objects = remembered(stored, value)
     change(value)
     return json.loads(ModelWriter(model, "allow").encode_over(stored, value, given_objects))
 
@@ -199,14 +204,12 @@ def test_the_tags_after_an_edit(annotation, edit, tags):
     assert [each.get("tag") for each in result["it"]] == tags
 
 
-def test_an_object_takes_its_unknown_fields_to_another_field():
-    """The new object in its former field does not get them too."""
+def test_an_object_from_another_field_inherits_nothing():
+    def swap(club):
+        club.former, club.chair = club.chair, club.former
 
-    def hand_over(club):
-        club.former, club.chair = club.chair, Member(name="eve")
-
-    result = updated(create_model("Club", chair=Member, former=Member), {"chair": ANN, "former": BOB}, hand_over)
-    assert (result["former"].get("tag"), result["chair"].get("tag")) == ("ann", None)
+    result = updated(create_model("Club", chair=Member, former=Member), {"chair": ANN, "former": BOB}, swap)
+    assert (result["former"].get("tag"), result["chair"].get("tag")) == (None, None)
 
 
 class Club(BaseModel):
@@ -260,3 +263,60 @@ async def test_an_edited_element_of_plain_json_keeps_its_digits():
         await client.set("k", '[{"count":0,"ratio":0.12345678901234567890123}]')
         await client.with_codec("json").update("k", count_one)
         assert (await client.get("k")).value == b'[{"count":1,"ratio":0.12345678901234567890123}]'
+
+
+def test_a_literal_stays_the_very_object_and_proves_no_copy():
+    role = "reader"
+    user = create_model("User", name=str, role=Literal[role])
+
+    def replace_ann(holder):
+        assert holder.it[0].role is role
+        holder.it[0] = user.model_construct(name="eve", role=holder.it[0].role)
+
+    result = updated(create_model("Holder", it=list[user]), {"it": [ANN | {"role": role}]}, replace_ann)
+    assert result["it"] == [{"name": "eve", "role": role}]
+
+
+def test_a_copy_of_a_dataclass_with_slots_is_recognized_within_pydantic():
+    line = dataclasses.make_dataclass("Line", [("name", str), ("visits", int, 0)], slots=True, frozen=True)
+    model = create_model("Holder", it=list[line])
+    result = updated(model, {"it": [ANN]}, lambda holder: setattr(holder, "it", [changed_copy(holder.it[0], visits=1)]))
+    assert result["it"] == [ANN | {"visits": 1}]
+
+
+def test_elements_are_recognized_under_the_generated_alias_of_a_dataclass():
+    team = dataclasses.make_dataclass("Team", [("members", Members)])
+    model = create_model("Holder", it=team, __config__={"alias_generator": str.title})
+    result = updated(model, {"It": {"Members": [ANN]}}, lambda holder: rename_first(holder.it.members))
+    assert result["It"]["Members"] == [ANN | {"name": "zoe", "visits": 0}]
+
+
+def test_an_element_that_a_validator_also_puts_in_another_field_is_recognized():
+    class Led(BaseModel):
+        members: Members
+        leader: Member | None = None
+
+        def model_post_init(self, context):
+            self.leader = self.members[0]
+
+    result = updated(Led, {"members": [ANN, BOB]}, lambda led: rename_first(led.members))
+    assert [each.get("tag") for each in result["members"]] == ["ann", "bob"]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_value_that_a_transaction_has_set_proves_no_copy():
+    """What it has loaded still does."""
+
+    async def set_twice(txn):
+        club = (await txn.get("1")).value
+        club.members[0].team = "guests"
+        txn.set("1", club)
+        club.members = [Member(name="eve", team="guests"), changed_copy(club.members[1], visits=1)]
+        txn.set("1", club)
+
+    async with client_of() as client:
+        stored = client.with_codec("json")
+        await stored.set("c/1", {"members": [ANN, BOB]})
+        await client.collection(Club, prefix="c/").transaction(set_twice)
+        assert [each.get("tag") for each in (await stored.get("c/1")).value["members"]] == [None, "bob"]

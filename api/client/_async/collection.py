@@ -316,9 +316,9 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         value = self._keys.loaded(record.key, record.value)
         return decoded_record(record, self._keys.own(record.key), value)
 
-    def _remembered(self, stored: bytes, value: Model, *, is_new: bool) -> list[GivenObject]:
+    def _remembered(self, stored: bytes, value: Model, earlier: Sequence[GivenObject] = ()) -> list[GivenObject]:
         """Returns what `_encoded` needs to recognize the parts of an object after the application has edited it."""
-        return remembered(stored, value, is_new=is_new)
+        return remembered(stored, value, earlier)
 
     def _encoded(
         self, whole_key: bytes, value: Model, stored: bytes | None, given: Sequence[GivenObject] = ()
@@ -491,7 +491,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         def changed(stored: bytes | None) -> bytes:
             present = deepcopy(default) if stored is None else self._keys.loaded(whole_key, stored)
-            given = [] if stored is None else self._remembered(stored, present, is_new=True)
+            given = [] if stored is None else self._remembered(stored, present)
             return self._encoded(whole_key, check_updated(function(present)), stored, given)
 
         await self._before_write()

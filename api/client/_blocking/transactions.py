@@ -76,7 +76,9 @@ class KeySpace(Protocol[Decoded, Key]):
 
     def decoded(self, record: Record) -> Record[Decoded, Key]: ...
 
-    def _remembered(self, stored: bytes, value: Decoded, *, is_new: bool) -> "list[GivenObject]": ...
+    def _remembered(
+        self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()
+    ) -> "list[GivenObject]": ...
 
     def _encoded(
         self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
@@ -149,7 +151,7 @@ class TransactionScope(Generic[Decoded, Key]):
     def _handed_out(self, decode: Callable[[Record], Record[Decoded, Key]], record: Record) -> Record[Decoded, Key]:
         """Decodes a record for the function, and remembers the objects in it for a later `set`."""
         decoded = decode(record)
-        if given := self._space._remembered(record.value, decoded.value, is_new=True):
+        if given := self._space._remembered(record.value, decoded.value):
             self._reads.given.setdefault(record.key, []).extend(given)
         return decoded
 
@@ -229,7 +231,7 @@ class TransactionScope(Generic[Decoded, Key]):
             write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
             self._reads.write(whole_key, write, self._space._before_write)
             if given:  # the function may go on editing the value, and set it again
-                self._reads.given[whole_key] = self._space._remembered(encoded, value, is_new=False)
+                self._reads.given[whole_key] = self._space._remembered(encoded, value, given)
 
     def delete(self, key: AnyKey, **unsupported: Never) -> None:
         """Deletes `key` on commit, if it exists."""

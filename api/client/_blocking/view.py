@@ -185,13 +185,13 @@ class View(Generic[Decoded]):
         """Converts a record read through the client by removing the view's prefix and decoding the value."""
         return decoded_record(record, record.key.removeprefix(self.prefix), self._decode(record.key, record.value))
 
-    def _remembered(self, stored: bytes, value: Decoded, *, is_new: bool) -> "list[GivenObject]":
+    def _remembered(self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()) -> "list[GivenObject]":
         """Returns what `_encoded` needs to recognize the parts of a value after the application has edited it."""
         if self.codec.encode is not encode_json or (self.codec.decode is decode_json and not may_lose_digits(stored)):
             return []
         from .._models.object_snapshots import remembered
 
-        return remembered(stored, value, is_new=is_new)
+        return remembered(stored, value, earlier)
 
     def _encoded(
         self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
@@ -430,7 +430,7 @@ class View(Generic[Decoded]):
                 new = function(deepcopy(default))
                 return self._encoded(whole_key, check_updated(new), None)
             present = self._decode(whole_key, stored)
-            given = self._remembered(stored, present, is_new=True)
+            given = self._remembered(stored, present)
             new = function(present)
             return self._encoded(whole_key, check_updated(new), stored, given)
 

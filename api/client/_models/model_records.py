@@ -5,7 +5,6 @@ writes for the new one. What only the first has is unknown to the model. See doc
 """
 
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from typing import Any
 
 import msgspec
@@ -13,8 +12,8 @@ import msgspec
 from ..._internal.documents.precision import in_type_of, is_read_as, is_respelling
 from .model_objects import is_same
 from .models import ModelField, parsed, unchecked_json
-from .object_snapshots import GivenObject, snapshot_of
-from .part_origins import OriginFinder, carry_origins
+from .object_snapshots import GivenObject
+from .part_origins import OriginFinder
 from .written_parts import FieldPath, SourceDocument, WrittenPart, stored_keys
 
 
@@ -39,7 +38,8 @@ class LoadedRecord:
         self.value = load(stored)
         self._load = load
         self._dump = dump
-        self._given = [(each.snapshot, each.stored == stored) for each in given]
+        self._given = given
+        self._stored_text = stored
         self._original = parsed(stored)
         self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
         self._before = parsed(dump(self.value))  # what the model writes for the loaded object
@@ -107,24 +107,21 @@ class LoadedRecord:
                 result = text
         return result
 
-    @cached_property
-    def _old(self) -> WrittenPart:
-        old = WrittenPart(document=self._before, value=self.value)
-        SourceDocument(self._original, self._load).trace(self._stored, old)
-        return old
-
     def _traced(self, value: Any) -> WrittenPart:
         """Returns the parts of a new object, each with the loaded part that it continues."""
         new = WrittenPart(document=parsed(self._dump(value)), value=value)
         if self._meant is None:
-            OriginFinder(old=self._old, loaded=snapshot_of(self.value), given=self._given).find(new)
-            for part in (new, *new.containers()) if self._keeps_all_skipped else ():
-                part.is_replaced = False
+            old = WrittenPart(document=self._before, value=self.value)
+            SourceDocument(self._original, self._load).trace(self._stored, old)
+            finder = OriginFinder(
+                stored=self._stored_text, value=self.value, given=self._given, keeps_skipped=self._keeps_all_skipped
+            )
+            finder.find(old, new)
             self._meant = new
         elif new.document == self._meant.document:
             return self._meant
         else:  # the model has converted, sorted or pruned something
-            carry_origins(self._meant, new, SourceDocument(self._meant.document, self._load))
+            SourceDocument(self._meant.document, self._load).carry_origins(self._meant, new)
         return new
 
     def _text(self, new: WrittenPart, overlay: "Overlay") -> bytes:
@@ -188,7 +185,7 @@ class Overlay:
     def merged(self, new: WrittenPart) -> Any:
         old = new.origin
         if old is None or old.is_stored_as_written:
-            return self._as_written(new)
+            return new.document
         stored = old.stored
         kinds = {type(stored), type(old.document), type(new.document)}
         if kinds == {dict}:
@@ -204,14 +201,7 @@ class Overlay:
         if may_be_fallback and is_same(old.value, new.value) and not is_respelling(stored, old.document):
             return stored
         is_rounded = is_unchanged and is_read_as(stored, old.document)
-        return self._restore(stored, new.document) if is_rounded else self._as_written(new)
-
-    def _as_written(self, new: WrittenPart) -> Any:
-        """Returns a part that inherits nothing itself. An object may have moved into it."""
-        if new.is_flat:
-            return new.document
-        merged = {name: self.merged(part) for name, part in new.parts.items()}
-        return merged if isinstance(new.document, dict) else list(merged.values())
+        return self._restore(stored, new.document) if is_rounded else new.document
 
     def _spare(self, part: WrittenPart) -> bool:
         """Returns whether a part keeps its stored form, and notes its field if so."""
@@ -236,7 +226,7 @@ class Overlay:
 
     def _array(self, old: WrittenPart, new: WrittenPart) -> list[Any]:
         parts = list(new.parts.values())
-        places = {each: each.origin.place for each in parts if each.origin and each.origin.parent is old}
+        places = {each: each.origin.place for each in parts if each.origin}
         if len(parts) == len(old.parts):  # a skipped element stays behind one that takes the place of its neighbour
             remaining = set(places.values())
             pairs = zip(parts, old.parts.values(), strict=True)

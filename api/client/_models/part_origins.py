@@ -1,12 +1,13 @@
 """Decides which loaded part each part of a new object continues: unknown fields travel with the object.
 
-An object that the application was given continues itself, wherever in the record it is now. Any other member of an
-object continues the member of that name. Any other element of a list continues one of that list that is still free, if
-it equals it, has its stored id, or stands in its place and is provably its copy. All else is new, and inherits nothing.
+A member of an object continues the member of that name. An element of a list continues one of that list if it is the
+same object, equals it, has its stored id, or stands in its place and is provably its copy. All else is new and inherits
+nothing, and so is an object that has come from elsewhere in the record.
 """
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from itertools import takewhile
 from typing import Any, TypeAlias
 
@@ -15,8 +16,8 @@ from msgspec.json import encode
 from ..._internal.values.paths import MISSING
 from .array_matching import equal_pairs, grouped
 from .models import is_model
-from .object_snapshots import ARRAYS, Snapshot, counterparts, snapshot_of
-from .written_parts import SourceDocument, WrittenPart
+from .object_snapshots import ARRAYS, GivenObject, Snapshot, counterparts, members_of, snapshot_of
+from .written_parts import WrittenPart
 
 Elements: TypeAlias = Mapping[int, WrittenPart]
 """Some elements of a list, by their positions."""
@@ -25,129 +26,123 @@ OWN_IDS = ("id", "_id")
 
 
 class OriginFinder:
-    """Sets the origins of the parts of one new object.
+    """Sets the origins of the parts of a new object.
 
-    The application has edited its objects, so `old` is another load of the record. `given` has their snapshots, each
-    with whether the record still has the text that they were loaded from.
+    The application has edited the objects that it was `given`, so the origins are parts of a second load of the
+    `stored` text, `value`. The object that stands for a given one in that load is its *twin*. The tables go by `id`.
     """
 
-    def __init__(self, *, old: WrittenPart, loaded: Snapshot, given: Iterable[tuple[Snapshot, bool]]) -> None:
-        self._old = old
-        parts = list(old.containers())
-        # Shared objects identify nothing: singletons, and one that a validator returns for several elements.
-        counts = Counter(map(id, [None, (), *(each.value for each in parts)]))
-        by_value = {id(each.value): each for each in parts if counts[id(each.value)] == 1}
-        self._by_identity = dict(by_value)
-        self._snapshots: defaultdict[WrittenPart, list[tuple[Snapshot, Snapshot]]] = defaultdict(list)
-        for snapshot, is_same_text in given:
-            for ours, theirs in counterparts(snapshot, loaded, is_same_text=is_same_text):
-                if part := old if theirs.value is old.value else by_value.get(id(theirs.value)):
-                    self._by_identity[id(ours.value)] = part
-                    self._snapshots[part].append((ours, theirs))
-        self._taken: set[WrittenPart | None] = set()
+    def __init__(self, *, stored: bytes, value: Any, given: Sequence[GivenObject], keeps_skipped: bool) -> None:
+        self._keeps_skipped = keeps_skipped
+        loaded = snapshot_of(value, set())
+        self._twins = defaultdict(set, {id(each.value): {id(each.value)} for each in loaded.walk()})  # for a patch
+        self._snapshots: defaultdict[int, list[tuple[Snapshot, Snapshot]]] = defaultdict(list)
+        for each in given:
+            for ours, twin in counterparts(each.snapshot, loaded, is_same_text=each.stored == stored):
+                self._twins[id(ours.value)].add(id(twin.value))
+                self._snapshots[id(twin.value)].append((ours, twin))
+        objects = (part for each in given for load in each.loads for part in load.walk())
+        self._handed_out = {id(member) for each in objects for member in each.members.values()}
 
-    def find(self, new: WrittenPart) -> None:
-        for part in new.containers():
-            part.origin = self._by_identity.get(id(part.value))
-            self._taken.add(part.origin)
-        new.origin = self._old
-        self._find_below(new)
-
-    def _find_below(self, new: WrittenPart) -> None:
-        if new.origin is not None and is_of_another_model(new.origin.value, new.value):
-            new.origin = None
-        old = new.origin
-        if new.is_flat and (old is None or old.is_stored_as_written):
+    def find(self, old: WrittenPart, new: WrittenPart) -> None:
+        """Lets `new` continue `old`, and finds the origins of the parts in it."""
+        if is_of_another_model(old.value, new.value):
             return
-        if old is not None and type(old.document) is type(new.document):
-            if new.is_list:
-                self._find_elements(old, new)
-            else:
-                self._find_members(old, new)
-        for part in new.parts.values():
-            if part.is_container:
-                self._find_below(part)
+        new.origin = old
+        if old.is_stored_as_written or type(old.document) is not type(new.document):
+            return
+        pairs = self._element_pairs(old, new) if new.is_list else self._member_pairs(old, new)
+        new.is_replaced = new.is_list and not pairs and not self._keeps_skipped and self._is_changed(old, new)
+        for target, source in pairs.items():
+            self.find(old.parts[source], new.parts[target])
 
-    def _find_members(self, old: WrittenPart, new: WrittenPart) -> None:
-        for name, part in new.parts.items():
-            if part.origin is None and (earlier := old.parts.get(name)):
-                has_moved = earlier in self._taken and earlier.document != part.document
-                if not has_moved or part.is_list or not self._proofs(earlier).isdisjoint(identities(part)):
-                    part.origin = earlier
+    def _twins_of(self, new: WrittenPart) -> set[int]:
+        return self._twins.get(id(new.value), set()) if new.is_container else set()
 
-    def _find_elements(self, old: WrittenPart, new: WrittenPart) -> None:
-        sources = {at: each for at, each in old.parts.items() if each not in self._taken}
-        targets = {at: each for at, each in new.parts.items() if each.origin is None}
-        for rule in equal_elements, self._equal_objects, elements_with_same_id, self._copies:
-            if sources and targets:
-                for target, source in rule(sources, targets).items():
-                    targets.pop(target).origin = sources.pop(source)
-        if old.parts:
-            new.is_replaced = not any(each.origin and each.origin.parent is old for each in new.parts.values())
-        elif not new.parts and self._snapshots[old]:
-            # The model may have skipped all elements. Then only the assignment of another list shows a change.
-            is_in_given_object = new.parent is not None and id(new.parent.value) in self._by_identity
-            new.is_replaced = is_in_given_object and id(new.value) not in self._by_identity
+    def _is_changed(self, old: WrittenPart, new: WrittenPart) -> bool:
+        """Whether the application has emptied or replaced a list, of which no loaded element remains."""
+        if old.parts or new.parts:
+            return bool(old.parts)
+        # The model may have skipped all elements. Then only the assignment of another list shows a change.
+        is_in_given_object = new.parent is not None and self._twins_of(new.parent)
+        return bool(is_in_given_object and self._snapshots[id(old.value)] and not self._twins_of(new))
+
+    def _member_pairs(self, old: WrittenPart, new: WrittenPart) -> dict[Any, Any]:
+        twins = {name: self._twins_of(part) for name, part in new.parts.items() if name in old.parts}
+        return {name: name for name, found in twins.items() if not found or id(old.parts[name].value) in found}
+
+    def _element_pairs(self, old: WrittenPart, new: WrittenPart) -> dict[int, int]:
+        """Maps positions in the new list to those in the loaded one."""
+        positions = grouped({at: id(each.value) for at, each in old.parts.items()})
+        pairs, targets = {}, {}
+        for at, part in new.parts.items():
+            twins = self._twins_of(part)
+            same = [source for twin in twins for source in positions[twin][:2]]
+            if len(same) == 1:
+                pairs[at] = same[0]
+            elif same or not twins:  # an object that a validator returns for several elements identifies none
+                targets[at] = part
+        taken = set(pairs.values())
+        sources = {at: each for at, each in old.parts.items() if at not in taken}
+        for rule in equal_elements, self._equal_objects, elements_with_same_id:
+            for target, source in (rule(sources, targets) if sources and targets else {}).items():
+                pairs[target] = source
+                del targets[target], sources[source]
+        return pairs | copies_in_place(self._originals(sources, targets), pairs)
 
     def _equal_objects(self, sources: Elements, targets: Elements) -> dict[int, int]:
-        """Compares with the given objects, whose generated values are not those of the other load."""
-        given = {at: self._snapshots[each][-1][0].content() for at, each in sources.items() if self._snapshots[each]}
+        """Compares with the given objects, whose generated values are not those of their twins."""
+        given = {at: ours.content() for at, each in sources.items() for ours, _ in self._snapshots[id(each.value)]}
         objects = {at: each.value for at, each in targets.items() if each.is_container}
-        return equal_pairs(given, {at: snapshot_of(each).content() for at, each in objects.items()})
+        return equal_pairs(given, {at: snapshot_of(each, set()).content() for at, each in objects.items()})
 
-    def _copies(self, sources: Elements, targets: Elements) -> dict[int, int]:
-        """Finds the changed copies that have the position of their original, or its place between the neighbours."""
-        old, new = (next(iter(each.values())).parent for each in (sources, targets))
-        assert old is not None
-        assert new is not None
+    def _originals(self, sources: Elements, targets: Elements) -> dict[int, set[int]]:
+        """Finds for each target the sources of whose very objects it has one, as after `model_copy` and `replace`.
+
+        Only a value that was loaded for one element proves that. What its twin has too is a singleton, a small number,
+        a literal or a default, which any object may have.
+        """
         holders = defaultdict(set)
-        for source, part in old.parts.items():
-            for proof in self._proofs(part):
-                holders[proof].add(source)
-        originals = {
-            at: {source for each in identities(part) if len(holders[each]) == 1 for source in holders[each]}
+        for at, part in sources.items():
+            for ours, twin in self._snapshots[id(part.value)]:
+                for name, member in identities(ours.value, ours.members) - identities(twin.value, twin.members):
+                    if member in self._handed_out:
+                        holders[name, member].add(at)
+        proofs = {each: found.pop() for each, found in holders.items() if len(found) == 1}
+        return {
+            at: {proofs[each] for each in identities(part.value, members_of(part.value)) if each in proofs}
             for at, part in targets.items()
         }
-        pairs = {at: at for at in targets if at in sources and at in originals[at]}
-        shifted = {at: min(found) for at, found in originals.items() if at not in pairs and len(found) == 1}
-        shifted = {at: source for at, source in shifted.items() if source in sources and source not in pairs}
-        # A copy may have taken a value from another element, which would look like a move. So the order must hold.
-        old_anchors = anchors({at: each if at not in sources else None for at, each in old.parts.items()})
-        new_anchors = anchors({at: each.origin for at, each in new.parts.items()})
-        counts = Counter(shifted.values())
-        for (target, source), in_order in zip(shifted.items(), sorted(shifted.values()), strict=True):
-            if source == in_order and counts[source] == 1 and old_anchors[source] is new_anchors[target]:
-                pairs[target] = source
-        return pairs
-
-    def _proofs(self, old: WrittenPart) -> set[Hashable]:
-        """The `identities` that only a copy of the given object has.
-
-        What both loads share is a singleton, a small number, a literal or a default, which any object may have.
-        """
-        return {
-            each
-            for ours, theirs in self._snapshots[old]
-            for each in member_identities(ours) - member_identities(theirs)
-        }
 
 
-def identities(part: WrittenPart) -> set[Hashable]:
-    return member_identities(snapshot_of(part.value)) if part.is_container else set()
+def identities(value: Any, members: Mapping[Any, Any]) -> set[tuple[Any, int]]:
+    """Tells which very objects an object has in which fields. The positions in an array don't count."""
+    return {(None if isinstance(value, ARRAYS) else name, id(each)) for name, each in members.items()}
 
 
-def member_identities(snapshot: Snapshot) -> set[Hashable]:
-    """Tells which very objects an object has in which fields. `model_copy` and `replace` keep them."""
-    is_array = isinstance(snapshot.value, ARRAYS)
-    return {(None if is_array else name, id(each)) for name, each in snapshot.objects().items()}
+def copies_in_place(originals: Mapping[int, set[int]], matched: Mapping[int, int]) -> dict[int, int]:
+    """Pairs the copies that have the position of their original, or its place between the `matched` neighbours.
+
+    A copy may have taken a value from another element, which would look like a move. So the order must hold.
+
+    >>> copies_in_place({0: {1}, 1: {2}}, {}), copies_in_place({0: {1}, 1: {0}}, {})
+    ({0: 1, 1: 2}, {})
+    """
+    pairs = {at: at for at, found in originals.items() if at in found}
+    shifted = {at: min(found) for at, found in originals.items() if len(found) == 1 and found.isdisjoint(pairs)}
+    targets, sources = sorted(matched), sorted(matched.values())
+    counts = Counter(shifted.values())
+    for (target, source), in_order in zip(shifted.items(), sorted(shifted.values()), strict=True):
+        has_same_neighbour = matched.get(last_before(target, targets), -1) == last_before(source, sources)
+        if source == in_order and counts[source] == 1 and has_same_neighbour:
+            pairs[target] = source
+    return pairs
 
 
-def anchors(matched: Mapping[int, WrittenPart | None]) -> dict[int, WrittenPart | None]:
-    """Returns the last loaded element that is matched up to each position."""
-    found, last = {}, None
-    for position, part in matched.items():
-        found[position] = last = part or last
-    return found
+def last_before(position: int, positions: Sequence[int]) -> int:
+    """The greatest of the sorted `positions` that is less than `position`, or -1."""
+    count = bisect_left(positions, position)
+    return positions[count - 1] if count else -1
 
 
 def equal_elements(sources: Elements, targets: Elements) -> dict[int, int]:
@@ -175,7 +170,8 @@ def stored_object(part: WrittenPart) -> Any:
 def elements_with_same_id(sources: Elements, targets: Elements) -> dict[int, int]:
     """Pairs objects by an id that is unique and in the record. A generated default is not."""
     ids = {at: it for at, each in sources.items() if (it := id_of(each))}
-    old = {at: encode(it.document) for at, it in ids.items() if it.stored is not MISSING}
+    stored = {at: it for at, it in ids.items() if it.stored is not MISSING or sources[at].is_stored_as_written}
+    old = {at: encode(it.document) for at, it in stored.items()}
     new = {at: encode(it.document) for at, each in targets.items() if (it := id_of(each))}
     counts = Counter(old.values())
     return equal_pairs({at: each for at, each in old.items() if counts[each] == 1}, new)
@@ -191,10 +187,3 @@ def id_of(element: WrittenPart) -> WrittenPart | None:
 def is_of_another_model(old: object, new: object) -> bool:
     """Whether two objects are of different models. The unknown fields of one union member don't belong to another."""
     return not isinstance(new, type(old)) and is_model(type(old)) and is_model(type(new))
-
-
-def carry_origins(meant: WrittenPart, loaded: WrittenPart, source: SourceDocument) -> None:
-    """Passes the origins of an object on to what the model has `loaded` from its JSON, which is the `source`."""
-    loaded.origin, loaded.is_replaced = meant.origin, meant.is_replaced
-    for name, place in source.places(meant.document, loaded).items():
-        carry_origins(meant.parts[place], loaded.parts[name], source)

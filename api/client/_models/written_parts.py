@@ -1,6 +1,6 @@
 """Connects the parts of an object with the JSON that a model writes for them, and with the JSON that they came from."""
 
-from collections.abc import Callable, Container, Iterator, Mapping
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
 from types import GenericAlias
@@ -65,12 +65,6 @@ class WrittenPart:
         if self.is_container and is_pydantic(type(value)):
             self.within = type(value)
 
-    @cached_property
-    def is_flat(self) -> bool:
-        """Whether it contains no object or array."""
-        inner = self.document.values() if isinstance(self.document, dict) else self.document
-        return not self.is_container or {dict, list}.isdisjoint(map(type, inner))
-
     @property
     def is_stored_as_written(self) -> bool:
         """Whether a loaded part has nothing in the record that the model would not write again."""
@@ -86,7 +80,7 @@ class WrittenPart:
     def fields(self) -> dict[str, ModelField]:
         """The model's fields, by the names that they have in the document."""
         kind = type(self.value)
-        fields = model_fields(kind).values() if is_model(kind) else ()
+        fields = model_fields(kind, self.within).values() if is_model(kind) else ()
         return {each.stored_name: each for each in fields if each.stored_name in self.document}
 
     @cached_property
@@ -110,13 +104,6 @@ class WrittenPart:
     def _part(self, document: Any, value: Any, field: ModelField | None = None) -> "WrittenPart":
         return WrittenPart(document=document, value=value, parent=self, field=field)
 
-    def containers(self) -> Iterator["WrittenPart"]:
-        """The objects and arrays below this part, at any depth."""
-        for part in () if self.is_flat else self.parts.values():
-            if part.is_container:
-                yield part
-                yield from part.containers()
-
     def _items(self) -> dict[str, Any]:
         if not isinstance(self.value, Mapping):
             return {}
@@ -130,7 +117,7 @@ class WrittenPart:
             has_tag = self.value.__struct_config__.tag is not None
             return dict(enumerate(msgspec.structs.astuple(self.value), has_tag))
         elements = list(self.value) if isinstance(self.value, ARRAYS) else []
-        if self.is_flat or not self._has_serializer():
+        if not self._has_serializer() or {dict, list}.isdisjoint(map(type, self.document)):
             return dict(enumerate(elements))
         with suppress(*LOADING_ERRORS):  # a serializer may sort or filter the elements
             alone = [parsed(unchecked_json(each)) for each in elements]
@@ -197,11 +184,20 @@ class SourceDocument:
         return stored_positions(source, part.document, partial(self._is_skipped, source))
 
     def trace(self, stored: Any, part: WrittenPart) -> None:
-        """Notes in a part, and in all below it, the JSON that it was loaded from."""
+        """Notes in a part the JSON that it was loaded from, and in those below it unless that is as written."""
         part.stored = stored
+        if part.is_stored_as_written:
+            return
         for name, place in self.places(stored, part).items():
             part.parts[name].place = place
             self.trace(stored[place], part.parts[name])
+
+    def carry_origins(self, meant: WrittenPart, loaded: WrittenPart) -> None:
+        """Passes the origins in an object on to what the model has `loaded` from its JSON, which is this document."""
+        loaded.origin, loaded.is_replaced = meant.origin, meant.is_replaced
+        if meant.origin is not None and not meant.origin.is_stored_as_written:
+            for name, place in self.places(meant.document, loaded).items():
+                self.carry_origins(meant.parts[place], loaded.parts[name])
 
     def _is_skipped(self, array: list[Any], positions: Container[int]) -> bool:
         """Whether the document loads as the same object without some elements of one of its arrays."""
