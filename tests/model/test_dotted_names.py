@@ -12,6 +12,7 @@ from ringhold.api.bulk.formats import Format
 from ringhold.api.bulk.importing import records_of
 from ringhold.api.bulk.layout import FileLayout
 from ringhold.api.bulk.rows import ImportWarnings
+from ringhold.api.client._async.sampler import AsyncSampler
 
 
 @pytest.mark.parametrize(
@@ -44,3 +45,17 @@ async def test_the_advised_index_has_the_path_that_the_records_have():
             assert fields == ["petal.width", r"Sepal\.Length"]
         await client.create_index("advised", fields=fields)
         assert await client.query({r"Sepal\.Length": {"$gt": 5}, "petal.width": 2}).count() == 1
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_path_that_the_records_have_is_sampled_only_once(monkeypatch):
+    """A program may catch the error, and then scan."""
+    scopes, records = [], AsyncSampler.records
+    monkeypatch.setattr(AsyncSampler, "records", lambda self, scope: scopes.append(scope) or records(self, scope))
+    async with client_of() as client:
+        await client.set("f/1", '{"petal": {"width": 2}}')
+        for _ in range(2):
+            with pytest.raises(InvalidRequest, match=r"--field petal\.width"):
+                await client.query({"petal.width": 2}).first()
+    assert len(scopes) == 1

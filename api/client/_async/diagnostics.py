@@ -189,9 +189,14 @@ class AsyncDiagnostics:
         """Returns the error of a query. If it suggests an index on a dotted path, a sample may correct that path."""
         if error.reason != Reason.INDEX_NEEDED or "." not in error.details.get("fields", ""):
             return error
-        if self.has_model or not self.may_sample:
+        fields = error.details["fields"]
+        if self.has_model or not self.may_sample or not self._is_new("advice", fields):
             return error
-        return (await self._sampler.records(self.scope)).corrected_advice(error)
+        sample = await self._sampler.records(self.scope)
+        corrected = sample.corrected_advice(error)
+        if corrected is not error or not sample.documents:  # only advice that has proved right needs no further sample
+            self.sender.check_history.release("advice", fields)
+        return corrected
 
     async def after_page(self, request: "QueryRequest", matches: Sequence[Any]) -> None:
         """Checks the filter, the projection and the order of a query that has results."""
