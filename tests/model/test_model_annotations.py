@@ -1,8 +1,8 @@
-"""A model with an annotation that can't be evaluated gets an error that names it."""
+"""A model with an annotation that can't be evaluated works, or gets an error that names it."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import TYPE_CHECKING, ClassVar
 
@@ -12,6 +12,7 @@ from model.cluster import client_of
 from pydantic import BaseModel
 from support.virtual_time import virtual_time
 
+from ringhold import ModelMismatch
 from ringhold.api.client._models.model_loading import load_model
 
 if TYPE_CHECKING:
@@ -52,13 +53,50 @@ async def use_collection(model, *values):
             assert (await records.get("1")).value == each
 
 
+@dataclass(frozen=True, slots=True)
+class Invoice:
+    log: ClassVar[Logger]
+    total: Decimal
+    notes: list[str] = field(default_factory=list)
+
+    def __post_init__(self):
+        if self.total < 0:
+            raise TypeError("the total is negative")
+
+
+@virtual_time
+async def test_a_dataclass_needs_no_type_of_a_class_variable():
+    async with client_of() as client:
+        invoices = client.collection(Invoice, prefix="m/")
+        await invoices.set("1", Invoice(Decimal(1)))
+        await invoices.patch("2", {"total": "2.5"}, upsert=True)
+        await invoices.patch("2", append={"notes": ["late"]})
+        found = await invoices.query({"total": Decimal("2.5")}, allow_scan=True).first()
+        assert found.value == Invoice(Decimal("2.5"), ["late"])
+        await client.set("m/3", '{"total": -1}')
+        with pytest.raises(ModelMismatch, match="negative"):
+            await invoices.get("3")
+
+
 @pytest.mark.parametrize(
-    ("model", "owner"),
-    [(Logged, "Logged"), (LoggedStruct, "LoggedStruct"), (Outer, "Logged"), (WithField, "WithField")],
+    ("model", "owner"), [(LoggedStruct, "LoggedStruct"), (Outer, "Logged"), (WithField, "WithField")]
 )
-def test_a_name_for_type_checkers_is_refused_at_once(model, owner):
+def test_any_other_name_for_type_checkers_is_explained(model, owner):
     with pytest.raises(NameError, match=rf"{owner}\.log uses 'Logger'.*TYPE_CHECKING"):
-        use_collection(model)
+        load_model(model, b"{}")
+
+
+@virtual_time
+async def test_a_patch_names_the_struct_whose_fields_are_unknown():
+    async with client_of() as client:
+        with pytest.raises(NameError, match="LoggedStruct uses 'Logger'"):
+            await client.collection(LoggedStruct, prefix="m/").patch("1", {"count": 1})
+
+
+@pytest.mark.parametrize("model", [LoggedStruct, Outer, WithField])
+def test_a_collection_that_loads_no_object_needs_no_annotation(model):
+    """A program may only count or delete its records."""
+    use_collection(model)
 
 
 def test_pydantic_needs_no_type_of_a_class_variable():
@@ -66,13 +104,13 @@ def test_pydantic_needs_no_type_of_a_class_variable():
     use_collection(Validated, Validated(inner=Logged(Decimal(1))))
 
 
-def test_another_name_may_be_defined_until_the_first_use(monkeypatch):
+def test_a_name_may_be_defined_after_a_failed_use(monkeypatch):
     @dataclass
     class Early:
-        registry: ClassVar[Later]  # noqa: F821
+        log: ClassVar[Logger]
+        count: Later  # noqa: F821
 
-    use_collection(Early)
-    with pytest.raises(NameError, match=r"Early\.registry uses 'Later'"):
-        load_model(Early, b"{}")
+    with pytest.raises(NameError, match=r"Early\.count uses 'Later'"):
+        load_model(Early, b'{"count": 1}')
     monkeypatch.setitem(globals(), "Later", int)
-    assert load_model(Early, b"{}") == Early()
+    assert load_model(Early, b'{"count": 1}') == Early(1)

@@ -50,7 +50,6 @@ from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.query_pages import criteria_of, query_request
 from .._core.value_codecs import Codec, Model, decoded_record, decoded_results, without_errors
 from .._models.clock_gaps import warn_of_bound, warn_of_skipped
-from .._models.model_annotations import check_annotations
 from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._models.model_computed import indexes_with_computed
 from .._models.model_descriptors import descriptor_at
@@ -179,7 +178,6 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         if not is_model(model):
             raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
         check_is_object(model)
-        check_annotations(cast("type", model))
         self.client = client
         self.model = model
         self.prefix = prefix

@@ -1,20 +1,27 @@
-"""Explains an annotation of a model that Python can't evaluate, such as a type that only type checkers import.
+"""Handles an annotation of a model that Python can't evaluate, such as a type that only type checkers import.
 
 msgspec evaluates every annotation of a dataclass or a struct, even that of a ClassVar, and names neither the class nor
-the attribute when it fails. Only a change to the application's class could avoid that, so such a model is refused.
+the attribute when it fails. A collection's own dataclass is then read through a stand-in that has only its fields.
+Any other such class gets an error that names the annotation.
 """
 
-import ast
+import dataclasses
 import inspect
-import sys
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterator
 from functools import lru_cache
-from typing import Any, NamedTuple, get_origin, get_type_hints
+from typing import Any, NamedTuple, get_origin
 
-from typing_extensions import Format, get_annotations, is_typeddict
+from typing_extensions import is_typeddict
 
-from .models import MODELS_CACHED_MAX, annotation_parts, is_model, is_pydantic
+from .models import (
+    MODELS_CACHED_MAX,
+    annotation_parts,
+    current_fields,
+    evaluated,
+    is_model,
+    is_pydantic,
+    own_annotations,
+)
 
 
 class UndefinedName(NamedTuple):
@@ -34,11 +41,34 @@ class UndefinedName(NamedTuple):
 
 
 @lru_cache(MODELS_CACHED_MAX)
-def check_annotations(model: type) -> None:
-    """Raises NameError for a name that only type checkers see. Any other may still be defined before the first use."""
-    for each in undefined_names(model, set()):
-        if each.name in names_for_type_checkers(each.owner):
-            raise each.error()
+def decoded_class(model: Any) -> Any:
+    """The class that msgspec decodes for a model: the model itself, or a stand-in for `of_model`."""
+    if not hasattr(model, "__dataclass_fields__") or hasattr(model, "__pydantic_fields__"):
+        return model
+    own = {each.name: each for each in dataclasses.fields(model)}
+    undefined = [each for each in undefined_names(model, set()) if each.owner in inspect.getmro(model)]
+    if not undefined:
+        return model
+    if wrong := [each for each in undefined if each.attribute in own]:
+        raise wrong[0].error()
+    fields = [
+        (name, each.annotation, dataclasses.field(default=own[name].default, default_factory=own[name].default_factory))
+        for name, each in current_fields(model).items()
+    ]
+    return dataclasses.make_dataclass(model.__name__, fields, kw_only=True)
+
+
+def of_model(model: Any, decoded: Any) -> Any:
+    """Makes an object of the model from one of its stand-in, as msgspec would. Raises ValueError."""
+    value = object.__new__(model)
+    for each in dataclasses.fields(decoded):
+        object.__setattr__(value, each.name, getattr(decoded, each.name))
+    try:
+        if hasattr(value, "__post_init__"):
+            value.__post_init__()
+    except TypeError as error:
+        raise ValueError(str(error)) from error
+    return value
 
 
 def explained(error: NameError, model: type) -> NameError:
@@ -64,35 +94,6 @@ def undefined_names(model: type, seen: set[type]) -> Iterator[UndefinedName]:
                     yield from undefined_names(kind, seen)
 
 
-def own_annotations(owner: type) -> Mapping[str, Any]:
-    """The annotations in the body of a class, also those that can't be evaluated."""
-    return get_annotations(owner, format=Format.FORWARDREF)
-
-
-def evaluated(annotation: Any, owner: type) -> Any:
-    """One annotation of a class, without forward references. Raises NameError."""
-    holder = type("Holder", (), {"__annotations__": {"it": annotation}, "__module__": owner.__module__})
-    parameters = {each.__name__: each for each in getattr(owner, "__type_params__", ())}
-    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
-    return get_type_hints(holder, {**vars(owner), **parameters}, module, include_extras=True)["it"]
-
-
 def _is_overridden(model: type, owner: type, attribute: str) -> bool:
     classes = inspect.getmro(model)
     return any(attribute in own_annotations(each) for each in classes[: classes.index(owner)])
-
-
-def names_for_type_checkers(owner: Any) -> set[str]:
-    """The names that the module of a class imports only under `if TYPE_CHECKING`. Empty without its source."""
-    with suppress(OSError, TypeError, KeyError, SyntaxError):
-        nodes = list(ast.walk(ast.parse(inspect.getsource(sys.modules[owner.__module__]))))
-        guards = [each for each in nodes if isinstance(each, ast.If) and _is_type_checking(each.test)]
-        guarded = {each for guard in guards for statement in guard.body for each in ast.walk(statement)}
-        imported = {each: each.asname or each.name.partition(".")[0] for each in nodes if isinstance(each, ast.alias)}
-        at_run_time = {name for each, name in imported.items() if each not in guarded}
-        return set(imported.values()) - at_run_time
-    return set()
-
-
-def _is_type_checking(test: ast.expr) -> bool:
-    return ast.unparse(test).rpartition(".")[2] == "TYPE_CHECKING"

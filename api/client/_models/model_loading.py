@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from ..._internal.application_warnings import warn_application
-from .model_annotations import explained
+from .model_annotations import decoded_class, explained, of_model
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (
@@ -29,22 +29,24 @@ COMPUTING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, Arithmet
 
 
 @lru_cache(MODELS_CACHED_MAX)
-def _loading_of(model: type) -> tuple[tuple[StoredComputed, ...], bool]:
-    return stored_computed(model), is_pydantic(model)
+def _loading_of(model: type) -> tuple[tuple[StoredComputed, ...], bool, Any]:
+    return stored_computed(model), is_pydantic(model), decoded_class(model)
 
 
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
     text = text.removeprefix(BOM_UTF8)  # an index finds such a record
     try:
-        computed_fields, uses_pydantic = _loading_of(model)
+        computed_fields, uses_pydantic, kind = _loading_of(model)
         for computed in computed_fields:
             text = computed.hidden_in(text)
         if uses_pydantic:
             return model.model_validate_json(text, by_alias=True, by_name=True)
         if rounds_up(text):
-            text = json_to_microseconds(text, model)
-        loaded = msgspec.json.decode(text, type=model, dec_hook=decoded_by_hook)
+            text = json_to_microseconds(text, kind)
+        loaded = msgspec.json.decode(text, type=kind, dec_hook=decoded_by_hook)
+        if kind is not model:
+            return of_model(model, loaded)
         if is_pydantic_dataclass(model):
             fill_defaults(loaded)
     except (ValueError, RecursionError) as error:

@@ -12,6 +12,7 @@ from typing import Any, TypeAlias
 
 import msgspec
 
+from .model_annotations import decoded_class, of_model
 from .models import (
     ModelField,
     computed_fields,
@@ -249,7 +250,9 @@ def constructed(model: Any, arguments: Mapping[str, object]) -> Any:
             return validated_by_any_name(model, arguments)
         if is_pydantic_dataclass(model):
             return model(**arguments)
-        return converted_by_msgspec(arguments, model)
+        kind = decoded_class(model)
+        converted = converted_by_msgspec(arguments, kind)
+        return converted if kind is model else of_model(model, converted)
     except (TypeError, ValueError) as error:
         raise mismatch(model, error) from error
 

@@ -6,8 +6,10 @@ model that needs it, and then the application has already loaded it.
 """
 
 import dataclasses
+import inspect
 import json
 import re
+import sys
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -17,7 +19,7 @@ from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union,
 
 import msgspec
 from msgspec import Raw
-from typing_extensions import ReadOnly, is_typeddict
+from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
 
 from ..._internal.arguments import encodable_scalar
 from ..._internal.documents.json_values import dumped_model
@@ -116,12 +118,12 @@ def current_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
     if issubclass(model, msgspec.Struct):
         return {
             each.name: ModelField(model, each.name, each.encode_name, each.type, each.default, each.required)
-            for each in msgspec.structs.fields(model)
+            for each in struct_fields(model)
         }
     if is_typeddict(model):
         found = [ModelField(model, name, name, hint) for name, hint in get_type_hints(model).items()]
     else:
-        found = list(dataclass_fields(model))
+        found = list(dataclass_fields(model, within))
     return {each.name: with_generated_alias(each, within) for each in found}
 
 
@@ -146,11 +148,19 @@ def computed_fields(model: Any) -> Mapping[str, ModelField]:
     }
 
 
-def dataclass_fields(model: Any) -> Iterator[ModelField]:
+def struct_fields(model: Any) -> Sequence[msgspec.structs.FieldInfo]:
+    try:
+        return msgspec.structs.fields(model)
+    except NameError as error:
+        message = f"an annotation of {model.__name__} uses {error.name!r}, which is not defined at run time"
+        raise NameError(message, name=error.name) from None
+
+
+def dataclass_fields(model: Any, within: Any) -> Iterator[ModelField]:
     try:
         hints = get_type_hints(model, include_extras=True)
     except NameError:  # pydantic also resolves the names of the function that has defined the class
-        hints = {}
+        hints = field_hints(model) if within is None else {}
     for each in dataclasses.fields(model):
         is_required = each.default is each.default_factory is dataclasses.MISSING
         hint = hints.get(each.name, Any)
@@ -158,6 +168,30 @@ def dataclass_fields(model: Any) -> Iterator[ModelField]:
         yield ModelField(
             model, each.name, each.name, annotation, each.default, is_required, is_generic=annotation != hint
         )
+
+
+def field_hints(model: Any) -> dict[str, Any]:
+    """The types of a dataclass's fields, whatever those of its ClassVars are. Empty if one can't be evaluated."""
+    declared = {
+        name: (it, owner) for owner in inspect.getmro(model)[::-1] for name, it in own_annotations(owner).items()
+    }
+    try:
+        return {each.name: evaluated(*declared[each.name]) for each in dataclasses.fields(model)}
+    except NameError:
+        return {}
+
+
+def own_annotations(owner: type) -> Mapping[str, Any]:
+    """The annotations in the body of a class, also those that can't be evaluated."""
+    return get_annotations(owner, format=Format.FORWARDREF)
+
+
+def evaluated(annotation: Any, owner: type) -> Any:
+    """One annotation of a class, without forward references. Raises NameError."""
+    holder = type("Holder", (), {"__annotations__": {"it": annotation}, "__module__": owner.__module__})
+    parameters = {each.__name__: each for each in getattr(owner, "__type_params__", ())}
+    module = getattr(sys.modules.get(owner.__module__), "__dict__", {})
+    return get_type_hints(holder, {**vars(owner), **parameters}, module, include_extras=True)["it"]
 
 
 def as_inherited(model: Any, name: str, hint: Any) -> Any:
