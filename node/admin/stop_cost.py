@@ -30,7 +30,8 @@ class StopCost:
     missing: tuple[str, ...] = ()
     """The names of the nodes that those groups lack: they are down, stopping, behind or not connected."""
     is_avoidable: bool = False
-    """Whether waiting can help. It can't if the groups always need the machine, as with one or two replicas."""
+    """Whether waiting can help. It can't if the groups always need the machine, as with one or two replicas, or lose
+    their quorum anyway to a node that is stopping."""
     is_contended: bool = False
     """Whether the stop is safe only if nodes stay that are checking their own stop at this moment."""
 
@@ -80,17 +81,18 @@ def stop_cost(
     groups, missing, is_avoidable, is_contended = [], set(), False, False
     for group, configuration in voters_by_group(topology, configurations).items():
         voters = set(configuration.voting_nodes)
-        able = {each for each in voters & present if peers[each].can_vote(group)}
+        # A stopping node still counts. Otherwise each of two that stop together would leave the warning to the other.
+        able = {each for each in voters if each in peers and peers[each].can_vote(group)}
         if able.isdisjoint(machine) or not configuration.has_quorum(able.__contains__):
             continue
-        staying = working_nodes(group, able, peers) - machine
+        staying = working_nodes(group, able & present, peers) - machine
         targets = set(topology.targets_of(group))
         can_be_spared = is_quorum((targets - machine).__contains__, targets)
         if not forms_quorum(staying, configuration, peers):
             groups.append(group)
             unconnected = {each for each in staying if not all(are_connected(each, other, peers) for other in staying)}
             missing |= ((voters | targets) - machine - staying) | unconnected
-            is_avoidable |= can_be_spared
+            is_avoidable |= can_be_spared and configuration.has_quorum((able & present).__contains__)
         elif not forms_quorum(staying - checking, configuration, peers):
             is_contended = True
     return StopCost(

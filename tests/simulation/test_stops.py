@@ -164,6 +164,19 @@ def test_without_the_wait_only_the_stop_that_costs_the_quorum_warns() -> None:
     run_started(scenario)
 
 
+def test_two_nodes_that_stop_together_beside_a_dead_one_warn() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        *survivors, dead = cluster.machines
+        gossips, dead_id = [each.node.membership.gossip for each in survivors], dead.node_id
+        cluster.kill(dead.name)
+        await cluster.wait_until(lambda: not any(each.is_reachable(dead_id) for each in gossips))
+        stops = [Stop(machine, StopAction.RESTART) for machine in survivors]
+        await assert_end_at_once(*stops)
+        assert {event for stop in stops for event, _ in stop.warnings} == {"stop_costs_quorum"}
+
+    run_started(scenario)
+
+
 def test_a_second_signal_and_the_bound_end_the_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stop_guard, "WAIT_S_MAX", 6.0)
     warnings = [("stop_waits_for_quorum", "n3"), ("stop_costs_quorum", "n3")]

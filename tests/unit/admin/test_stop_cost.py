@@ -91,6 +91,10 @@ def test_a_group_that_gains_nothing_from_the_node_is_no_reason_to_wait() -> None
     assert cost("b c d", d=DEAD) == FREE
 
 
+def test_a_quorum_that_a_stopping_node_takes_is_reported_but_not_waited_for() -> None:
+    assert cost("a b c", b=STOPPING, c=DEAD) == StopCost((GROUP,), missing=("b", "c"), is_avoidable=False)
+
+
 def test_a_late_answer_or_a_check_does_not_pass_for_a_lost_quorum() -> None:
     assert cost("a b c", b=SILENT, c=DEAD) == waits_for("b", "c")
     assert cost("a b c", b=CHECKING, c=DEAD) == waits_for("c")
