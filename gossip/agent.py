@@ -129,6 +129,9 @@ class GossipAgent:
     def member(self, node_id: str) -> Member | None:
         return self._core.member(node_id)
 
+    def ended_at(self, node_id: str) -> float | None:
+        return self._core.ended_at(node_id)
+
     def is_reachable(self, node_id: str) -> bool:
         """Whether the node is known and neither DEAD nor LEFT."""
         member = self.member(node_id)

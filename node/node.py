@@ -270,6 +270,7 @@ class RunningNode:
             replica_set=replication.replica_set,
             descriptions=self.administration.descriptions,
             member=self.membership.gossip.member,
+            ended_at=self.membership.gossip.ended_at,
         )
         self.quota_sums = QuotaSums(context=context, replication=replication, router=router)
         self.quotas = QuotaCommands(

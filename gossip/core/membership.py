@@ -162,6 +162,10 @@ class Membership:
     def member(self, node_id: str) -> Member | None:
         return self._local if node_id == self._local.node.id else self._table.member(node_id)
 
+    def ended_at(self, node_id: str) -> float | None:
+        """When this node learned that a member is DEAD or LEFT. None for any other member."""
+        return self._ended_at.get(node_id)
+
     def handle(self, event: Event, now: float) -> list[Effect]:
         """Processes an event. The effects must be carried out in their order."""
         match event:

@@ -16,7 +16,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_WAITING,
     StopPhase,
 )
-from ...gossip.core.member import Member
+from ...gossip.core.member import Member, MemberState
 from ..context import NodeContext
 from ..replication.replicas import ReplicaSet
 from .cluster_health import listed
@@ -26,6 +26,10 @@ from .stop_cost import Peer, StopCost, stop_cost
 WAIT_S_MAX = 600.0
 """How long a node waits for a safe stop. It must give up, because its stop may be part of a rollout that repairs the
 missing node. Lower: a machine that only reboots costs an outage. Higher: such a rollout takes longer."""
+
+TOGETHER_S_MAX = 60.0
+"""A node that left longer ago is missing like a dead one, and not a part of a stop of the whole cluster. Lower: such a
+stop waits if its signals are further apart. Higher: a node that fails to restart passes for such a part for longer."""
 
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 2.0
@@ -42,12 +46,14 @@ class StopGuard:
         replica_set: ReplicaSet,
         descriptions: DescriptionCollector,
         member: Callable[[str], Member | None],
+        ended_at: Callable[[str], float | None],
     ) -> None:
         self._context = context
         self._clock = context.clock
         self._replica_set = replica_set
         self._descriptions = descriptions
         self._member = member
+        self._ended_at = ended_at
         self._wait_phase: StopPhase = STOP_PHASE_NONE
         self._is_stopping = False
 
@@ -86,12 +92,16 @@ class StopGuard:
         if topology is None or topology.node(node_id) is None:
             return StopCost()
         answers = await self._descriptions.collect(topology, DESCRIBE_S_MAX, deadline=inf)
-        peers = {}
-        for node in topology.nodes:
-            member = self._member(node.id)
-            peers[node.id] = Peer(answers.get(node.id), member.state if member else None)
+        peers = {node.id: Peer(answers.get(node.id), self._state_of(node.id)) for node in topology.nodes}
         configurations = {group: replica.configuration for group, replica in self._replica_set.replicas.items()}
         return stop_cost(topology, node_id, configurations, peers)
+
+    def _state_of(self, node_id: str) -> MemberState | None:
+        """The state of a node in gossip, or DEAD if it has been away for too long."""
+        member, ended_at, now = self._member(node_id), self._ended_at(node_id), self._clock.now()
+        if ended_at is not None and now - ended_at > TOGETHER_S_MAX:
+            return MemberState.DEAD
+        return member.state if member else None
 
     def _warn_of_wait(self, cost: StopCost, left_s: float) -> None:
         self._context.warn(

@@ -150,6 +150,23 @@ def test_a_whole_cluster_stops_at_once() -> None:
     run_started(scenario)
 
 
+@pytest.mark.parametrize(("later_s", "do_wait"), [(1, False), (4, True)])
+def test_a_node_that_left_long_ago_is_no_part_of_a_whole_stop(monkeypatch, later_s: int, do_wait: bool) -> None:
+    """The pod of a stuck rollout has left like that."""
+    monkeypatch.setattr(stop_guard, "TOGETHER_S_MAX", 3.0, raising=False)
+
+    async def scenario(cluster: HealingCluster) -> None:
+        *survivors, away = cluster.machines
+        await assert_end_at_once(Stop(away))
+        await pass_time(later_s)
+        stops = [Stop(machine) for machine in survivors]
+        await pass_time(AT_ONCE_S)
+        assert [stop.has_ended for stop in stops] == [not do_wait] * 2
+        assert [stop.warnings for stop in stops] == [[("stop_waits_for_quorum", away.name)] * do_wait] * 2
+
+    run_started(scenario)
+
+
 def test_without_the_wait_only_the_stop_that_costs_the_quorum_warns() -> None:
     """The nodes are stopped one by one. The last one has no quorum to lose."""
 
