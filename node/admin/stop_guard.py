@@ -31,6 +31,10 @@ TOGETHER_S_MAX = 60.0
 """A node that left longer ago is missing like a dead one, and not a part of a stop of the whole cluster. Lower: such a
 stop waits if its signals are further apart. Higher: a node that fails to restart passes for such a part for longer."""
 
+SILENCE_S_MAX = 15.0
+"""A node that gives no answer for this long forms no quorum with this one, even if gossip reaches it. Lower: a pause of
+the last other voter ends the wait. Higher: a node whose gRPC port is blocked takes longer to stop."""
+
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 2.0
 """The longest pause between two checks doubles from the first to the second. Each check asks all nodes."""
@@ -56,6 +60,8 @@ class StopGuard:
         self._ended_at = ended_at
         self._wait_phase: StopPhase = STOP_PHASE_NONE
         self._is_stopping = False
+        self._silent_since: dict[str, float] = {}
+        """The nodes that have not answered the last check, with the time of the first check that they missed."""
 
     def phase(self) -> StopPhase:
         return STOP_PHASE_STOPPING if self._is_stopping else self._wait_phase
@@ -92,6 +98,8 @@ class StopGuard:
         if topology is None or topology.node(node_id) is None:
             return StopCost()
         answers = await self._descriptions.collect(topology, DESCRIBE_S_MAX, deadline=inf)
+        silent, now = [node.id for node in topology.nodes if node.id not in answers], self._clock.now()
+        self._silent_since = {each: self._silent_since.get(each, now) for each in silent}
         peers = {node.id: Peer(answers.get(node.id), self._state_of(node.id)) for node in topology.nodes}
         configurations = {group: replica.configuration for group, replica in self._replica_set.replicas.items()}
         return stop_cost(topology, node_id, configurations, peers)
@@ -99,9 +107,13 @@ class StopGuard:
     def _state_of(self, node_id: str) -> MemberState | None:
         """The state of a node in gossip, or DEAD if it has been away for too long."""
         member, ended_at, now = self._member(node_id), self._ended_at(node_id), self._clock.now()
-        if ended_at is not None and now - ended_at > TOGETHER_S_MAX:
-            return MemberState.DEAD
-        return member.state if member else None
+        if member is None:
+            return None
+        if ended_at is None:
+            is_overdue = now - self._silent_since.get(node_id, now) > SILENCE_S_MAX
+        else:
+            is_overdue = now - ended_at > TOGETHER_S_MAX
+        return MemberState.DEAD if is_overdue else member.state
 
     def _warn_of_wait(self, cost: StopCost, left_s: float) -> None:
         self._context.warn(

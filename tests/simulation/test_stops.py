@@ -9,6 +9,7 @@ from simulation.world import seams
 from simulation.world.healing_cluster import HealingCluster, run
 from simulation.world.loop import holds_within
 from simulation.world.machines import Machine
+from simulation.world.network import Channel
 from simulation.world.patches import patched
 from support.virtual_time import pass_time
 
@@ -190,6 +191,24 @@ def test_two_nodes_that_stop_together_beside_a_dead_one_warn() -> None:
         stops = [Stop(machine, StopAction.RESTART) for machine in survivors]
         await assert_end_at_once(*stops)
         assert {event for stop in stops for event, _ in stop.warnings} == {"stop_costs_quorum"}
+
+    run_started(scenario)
+
+
+def test_a_node_that_only_gossip_reaches_keeps_no_quorum(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It never becomes ready, so it is the pod that a rollback must replace."""
+    monkeypatch.setattr(stop_guard, "SILENCE_S_MAX", 3.0, raising=False)
+
+    async def scenario(cluster: HealingCluster) -> None:
+        *others, blocked = cluster.machines
+        for other in others:
+            for ends in ((other.name, blocked.name), (blocked.name, other.name)):
+                cluster.simulator.network.block(*ends, Channel.REQUESTS, Channel.RAFT, Channel.HEARTBEATS)
+        stop = Stop(blocked)
+        await pass_time(2)
+        assert not stop.has_ended
+        assert await holds_within(10, lambda: stop.has_ended)
+        await assert_serves(cluster, others[0])
 
     run_started(scenario)
 
