@@ -39,6 +39,7 @@ class ApiUnreachable(StopActionUnknown):
     def __init__(self, message: str, *, is_outage: bool = True) -> None:
         super().__init__(message)
         self.is_outage = is_outage
+        self.is_deletion = not is_outage
 
 
 class ApiRefused(StopActionUnknown):
@@ -47,6 +48,7 @@ class ApiRefused(StopActionUnknown):
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
         self.status = status
+        self.is_deletion = status == 404
 
 
 class AccountUnreadable(StopActionUnknown):

@@ -30,6 +30,8 @@ class StopActionUnknown(Exception):
 
     is_outage = False
     """Whether there may be an answer later, because the API server could not be reached."""
+    is_deletion = False
+    """Whether the StatefulSet or the pod's account does not exist, as after an uninstall."""
 
 
 class MalformedAnswer(StopActionUnknown):

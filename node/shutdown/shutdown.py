@@ -150,12 +150,12 @@ class Shutdown:
         await self.guard.announce_stop()
         self.publish(StopDecided(action))
 
-    async def _ask_policy(self) -> StopAction:
+    async def _ask_policy(self, present: StopAction | None = None) -> StopAction:
         """Ask what the stop means. Without an answer the node only restarts, because a decommission gives up its data.
 
         While the API server can't be reached, the node serves and asks again, for up to OUTAGE_S_MAX: the cause may be
-        a network policy, which does not pass. A refusal is what the pods of a deleted StatefulSet get, so the node does
-        not wait for quorums after one.
+        a network policy, which does not pass. The node waits for quorums unless its StatefulSet or account is gone.
+        `present` is what the node does already, which needs no further warning.
         """
         give_up_at = self.clock.now() + OUTAGE_S_MAX
         outage_at = -inf  # when the API server was last found away
@@ -165,16 +165,18 @@ class Shutdown:
             except StopActionUnknown as unknown:
                 if unknown.is_outage and self.decommission.is_member:
                     if self.clock.now() >= give_up_at:
-                        return self._assume(StopAction.WAIT, unknown)
+                        return self._assume(unknown, present)
                     if outage_at == -inf:
                         self.warn("stop_action_awaited", reason=str(unknown), wait_s_max=OUTAGE_S_MAX)
                     outage_at = self.clock.now()
                 elif self.clock.now() - outage_at > REFUSALS_AFTER_OUTAGE_S:
-                    return self._assume(StopAction.RESTART, unknown)
+                    return self._assume(unknown, present)
             await self.clock.sleep(POLICY_RETRY_S)
 
-    def _assume(self, action: StopAction, unknown: StopActionUnknown) -> StopAction:
-        self.warn("stop_action_unknown", reason=str(unknown), action=action.value)
+    def _assume(self, unknown: StopActionUnknown, present: StopAction | None) -> StopAction:
+        action = StopAction.RESTART if unknown.is_deletion else StopAction.WAIT
+        if action is not present:
+            self.warn("stop_action_unknown", reason=str(unknown), action=action.value)
         return action
 
     async def _wait_for_quorums(self) -> StopAction:
@@ -191,7 +193,7 @@ class Shutdown:
             nonlocal action
             while not ended.is_set():
                 await self.clock.sleep(POLICY_CHECK_INTERVAL_S)
-                answer = await self._ask_policy()
+                answer = await self._ask_policy(present=StopAction.WAIT)
                 if answer is not StopAction.WAIT and not ended.is_set():
                     action = answer
                     ended.set()

@@ -65,16 +65,18 @@ class FakeGuard:
 
 @dataclass
 class FakePolicy:
-    """Returns `action`. Raises StopActionUnknown if it is None."""
+    """Returns `action`. If it is None, raises StopActionUnknown: by default as for a deleted StatefulSet."""
 
     action: StopAction | None
     calls: int = 0
     is_outage: bool = False
+    is_denied: bool = False
 
     async def stop_action(self) -> StopAction:
         self.calls += 1
         if self.action is None:
             unknown = StopActionUnknown("the policy has no answer")
             unknown.is_outage = self.is_outage
+            unknown.is_deletion = not (self.is_outage or self.is_denied)
             raise unknown
         return self.action

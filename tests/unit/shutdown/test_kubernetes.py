@@ -108,6 +108,14 @@ def test_a_deleted_account_is_no_outage(code: int, is_outage: bool) -> None:
     assert raised.value.is_outage is is_outage
 
 
+@pytest.mark.parametrize(("code", "is_deletion"), [(401, True), (404, True), (403, False), (302, False), (503, False)])
+def test_only_a_missing_account_or_stateful_set_is_a_deletion(code: int, is_deletion: bool) -> None:
+    """A role that lacks the permission says nothing about the other pods."""
+    with pytest.raises(StopActionUnknown) as raised:
+        check_status(code, "GET", PATH)
+    assert raised.value.is_deletion is is_deletion
+
+
 async def test_an_unreachable_server_is_named(fake: FakeKubernetes) -> None:
     """The error contains the URL."""
     fake.url = f"http://127.0.0.1:{free_ports(1)[0]}"

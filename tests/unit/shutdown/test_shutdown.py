@@ -150,6 +150,21 @@ async def test_another_answer_of_the_policy_ends_the_wait(action: StopAction | N
 
 
 @virtual_time
+async def test_a_node_that_is_denied_access_keeps_the_quorums() -> None:
+    """It warns once. An uninstall may begin with a denial, so the node keeps asking, and stops when that is evident."""
+    policy = FakePolicy(None, is_denied=True)
+    node = await started(policy)
+    node.guard.is_safe.clear()
+    await node.terminate()
+    await pass_time(60)
+    assert (node.guard.is_waiting, node.events) == (True, ["stop_action_unknown"])
+    policy.is_denied = False
+    await pass_time(AFTER_CHECK_S)
+    assert node.events[-1] == StopDecided(StopAction.RESTART)
+    await node.end()
+
+
+@virtual_time
 async def test_a_node_without_a_cluster_waits_for_no_outage() -> None:
     """No answer would make a difference."""
     node = await started(FakePolicy(None, is_outage=True), is_member=False)
