@@ -11,7 +11,8 @@
 {{- define "ringhold.pod" -}}
 enableServiceLinks: false
 {{- $own := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
-{{- if not (hasKey .Values "podSecurityContext") }}{{/* `--reuse-values` from 0.7.0 or earlier */}}
+{{- /* `--reuse-values` from 0.7.0 or earlier lacks the defaults of all three, though the user may have set some. */}}
+{{- if lt (pick .Values "podSecurityContext" "containerSecurityContext" "probes" | len) 3 }}
 {{- $own = merge $own (dict "runAsUser" 65532 "runAsGroup" 65532 "fsGroup" 65532) }}
 {{- end }}
 securityContext: {{ include "ringhold.withValue" (list $own .Values.podSecurityContext) }}

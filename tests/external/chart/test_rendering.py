@@ -237,7 +237,9 @@ def test_following_needs_the_schedule() -> None:
     assert "needs backup.enabled" in helm(FOLLOW).stderr
 
 
-@pytest.mark.parametrize("values", ["backup.enabled=true", f"backup.enabled=true,{FOLLOW}"])
+@pytest.mark.parametrize(
+    "values", ["backup.enabled=true", f"backup.enabled=true,{FOLLOW}", "podSecurityContext.supplementalGroups={7}"]
+)
 @pytest.mark.parametrize(
     ("release", "lacked"),
     [
