@@ -1,11 +1,14 @@
 {{/* Refuses settings with which a node would not start. `make reference` writes settings.json. */}}
 {{- define "ringhold.checkSettings" -}}
+{{- /* A later release may have further settings and wider ranges. */ -}}
+{{- $release := regexFind "^v?(0|[1-9][0-9]{0,2})(\\.(0|[1-9][0-9]{0,2})){2}" .Values.image.tag -}}
+{{- $isImageNewer := and $release (semverCompare (printf ">%s" .Chart.AppVersion) $release) -}}
 {{- $rules := .Files.Get "settings.json" | fromJson -}}
 {{- range $name, $value := .Values.settings -}}
   {{- $text := kindIs "string" $value | ternary $value (toJson $value) -}}
   {{- $rule := get $rules (replace "__" "." $name) -}}
   {{- /* A node ignores an empty variable, and only the kubelet knows the value of a reference. */ -}}
-  {{- if and $text (not (contains "$(" $text)) -}}
+  {{- if and $text (not (contains "$(" $text)) (not $isImageNewer) -}}
     {{- if not (kindIs "map" $rule) -}}
       {{- fail (printf "settings.%s is not a setting: see docs/reference/configuration.md" $name) -}}
     {{- end -}}

@@ -349,6 +349,15 @@ def test_settings_that_a_node_refuses_are_refused(value: str, message: str) -> N
     assert message in helm(f"settings.{value}").stderr
 
 
+@pytest.mark.parametrize(
+    ("tag", "is_accepted"), [("99.0.0", True), ("v99.1.0-arm64", True), ("0.1.0", False), ("2027.01.03", False)]
+)
+def test_the_settings_of_a_newer_image_are_not_checked(tag: str, is_accepted: bool) -> None:
+    """The chart knows only those of its own release."""
+    done = helm(f"image.tag={tag}", "settings.of_a_later_release=1")
+    assert (done.returncode == 0, "is not a setting" not in done.stderr) == (is_accepted, is_accepted)
+
+
 def test_settings_that_a_node_accepts_are_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also at the ends of their ranges, in unusual spellings, empty, and under a deprecated name."""
     values = (
