@@ -86,6 +86,24 @@ def test_a_pod_without_permission_restarts(fake: FakeKubernetes, pods: Sequence[
 
 
 @pytest.mark.exhaustive
+def test_a_pod_without_permission_waits_until_its_account_is_gone(
+    fake: FakeKubernetes, pods: Sequence[NodeProcess]
+) -> None:
+    """Beside a dead pod it keeps serving, unless the refusals turn out to be an uninstall."""
+    staying, stopping, dead = pods
+    fake.permanent_failure = status(403)
+    dead.kill()
+    stopping.signal(signal.SIGTERM)
+    wait_until(lambda: "stop_waits_for_quorum" in stopping.output, "the pod waits")
+    with Client(staying.grpc) as client:
+        for key in KEYS:
+            client.set(key, b"v")
+    fake.permanent_failure = status(401)
+    assert stopping.wait(LEAVE_S) == 0
+    assert "stop_costs_quorum" in stopping.output
+
+
+@pytest.mark.exhaustive
 def test_scaled_down_pods_leave_and_return_as_new_nodes(fake: FakeKubernetes, tmp_path: Path) -> None:
     """Scaling from seven to three nodes in one step loses no record. Scaling up again creates new nodes."""
     with running_nodes(kubernetes_nodes(fake, tmp_path / "pods", 7)) as pods:
