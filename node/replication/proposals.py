@@ -1,8 +1,8 @@
 """Puts commands into the log of a group that this node leads, or rejects them.
 
-A command normally goes into the log as its gateway sent it. `propose_request` passes it to `_propose_unlocked`, then to
-`_propose_as_sent`, and finally to `propose`, which checks leadership, disk space and load, and queues it for the write
-loop. The caller gets a future, which has the outcome once the command is committed and applied.
+A command normally goes into the log as its gateway sent it. It passes `propose_request`, `_propose_unlocked`,
+`_propose_as_sent` and `_propose_logged`, and reaches `propose`, which checks leadership, disk space and load, and
+queues it for the write loop. The caller gets a future, which has the outcome once the command is committed and applied.
 
 Two things can come in between:
 
@@ -208,15 +208,19 @@ class Proposals:
         if not isinstance(machine, RecordStateMachine) or not self._replicas[group].is_leader:
             return self._propose_logged(group, command, encoded, ())  # nothing to prepare, or it raises NotLeader
 
+        # There are four reasons to prepare a command. Without declared indexes, a plain write usually has none.
+        has_declared_indexes = machine.state.catalog_stamp != 0
+        needs_index_entries = has_declared_indexes and bool(command.operations)
+
         needs_rehearsal = command.has_patches or after is not None
-        if needs_rehearsal or self._predictions.followed:
+        if needs_rehearsal or self._predictions.followed:  # some key was patched recently, perhaps one of its own
             command = as_parsed(command, encoded)
             needs_rehearsal = needs_rehearsal or bool(self._predictions.followed_among(group, command.operations))
-        others_wait = group in self.preparations.by_group
-        must_keep_order = needs_rehearsal or (others_wait and self._would_lock_waiting_keys(group, command))
+
+        others_wait = not needs_rehearsal and group in self.preparations.by_group
+        would_overtake = others_wait and self._would_lock_waiting_keys(group, command)
         may_exceed_quota = self.full_quotas is not None and self.full_quotas.concern(command)
-        needs_index_entries = machine.state.catalog_stamp and command.operations
-        if not (needs_index_entries or may_exceed_quota or must_keep_order):
+        if not (needs_index_entries or needs_rehearsal or would_overtake or may_exceed_quota):
             return self._propose_as_sent(group, machine, command, encoded)
 
         parsed = as_parsed(command, encoded)
@@ -224,12 +228,13 @@ class Proposals:
         attempt = b"" if parsed.step is None else parsed.step.attempt
         command_id = (group, xxh3_64_digest(encoded))
         preparation = CommandPreparation(command_id, len(encoded), parsed.operations, steps, attempt)
-        return self.preparations.start(preparation, keeps_order=must_keep_order)
+        return self.preparations.start(preparation, keeps_order=needs_rehearsal or would_overtake)
 
     def _propose_as_sent(
         self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
     ) -> asyncio.Future[Applied]:
-        """Propose a command without additions. It gets only the catalog's stamp, if there are declared indexes."""
+        """Propose a command that needs no additions."""
+        # With declared indexes, only commands without operations come here. They still need the catalog's stamp.
         stamp = machine.state.catalog_stamp
         logged = wrap_command(encoded, stamp, ()) if stamp else encoded
         if isinstance(command, Command):  # from this node's gateway, so nobody has parsed it
@@ -254,21 +259,13 @@ class Proposals:
 
         The cost follows from `operations`, which include their additions. Without them, it is the command's size.
         """
-        anchor_ms = command.anchor_ms
-        if command.is_resolve and (replica := self._replicas.get(group)) is not None:
-            # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
-            # original request. Only the log time of the entry that resolves it is binding for all later leaders.
-            anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
-        ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
-        if command.finds_anchor:
-            # Its anchor limits its time under way, and that of a provisional anchor. Both must end before its note.
-            ahead_ms_max = 0
+        anchor_ms = self._anchor_of_resolution(group, command) if command.is_resolve else command.anchor_ms
         return self.propose(
             group,
             logged,
             anchor_ms,
             max(1, command.operation_count),
-            origin=Origin(command_id, ahead_ms_max, needed_claims, is_foreground(command)),
+            origin=Origin(command_id, anchor_ahead_ms_max(command), needed_claims, is_foreground(command)),
             is_urgent=command.step is not None and holds_locks(command),
             stored_bytes=cost_of(logged, operations).stored if operations else 0,
         )
@@ -500,6 +497,17 @@ class Proposals:
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
         return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
 
+    def _anchor_of_resolution(self, group: int, command: Command | ParsedCommand) -> int:
+        """The anchor that `propose` checks for a command that asks for the outcome of an earlier request.
+
+        Such a command is never too old for this leader's clock. The next leader's may be behind, and might still accept
+        the original request. Only the log time of the entry that resolves it is binding for all later leaders.
+        """
+        replica = self._replicas.get(group)
+        if replica is None:
+            return command.anchor_ms
+        return max(command.anchor_ms, replica.log_time_ms(self._clock.now()))
+
     def _after_damage(self, group: int, error: Damaged) -> Exception:
         """Begin the repair of the replica if there is another copy. Returns the error for the command."""
         if self._replica_set.rebuild_from_peers(group, str(error)):
@@ -510,6 +518,16 @@ class Proposals:
 def as_parsed(command: Command | ParsedCommand, encoded: bytes) -> ParsedCommand:
     """A command from another node was parsed when it arrived. One from this node's gateway is parsed only if needed."""
     return command if isinstance(command, ParsedCommand) else parse_command(encoded)
+
+
+def anchor_ahead_ms_max(command: Command | ParsedCommand) -> int:
+    """How far the anchor of a command may be ahead of the leader's log time."""
+    if command.finds_anchor:
+        # Its anchor says when it was sent, and replicas reject it a minute after that (statemachine/anchor_notes.py).
+        # A time in the future would extend that minute, and also the life of the anchor in an IN_DOUBT error.
+        return 0
+    is_from_level_1 = command.owner is None  # from feature level 2 on, every client's command names its user
+    return ANCHOR_AHEAD_MS_MAX if is_from_level_1 else OWNED_ANCHOR_AHEAD_MS_MAX
 
 
 def is_foreground(command: Command | ParsedCommand) -> bool:
