@@ -25,7 +25,8 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import accumulate
 from operator import itemgetter
-from typing import NamedTuple
+
+import msgspec
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, LogEntry
@@ -117,11 +118,15 @@ PROPOSED_STEPS_MAX = 128
 """Raising it lets a busier leader parse its steps only once, and keeps more of those that never got into the log."""
 
 
-class Members(NamedTuple):
-    """The encoded Raft configuration of a group, and the index of its entry."""
+class BeforeEntry(msgspec.Struct):
+    """What a pause must restore in the group's state, so that the entry counts as not applied.
 
-    entry_index: int
-    configuration: bytes
+    `configuration` is the encoded Raft configuration, or None if the entry cannot have changed it.
+    """
+
+    applied_term: int
+    configuration_index: int
+    configuration: bytes | None
 
 
 class RecordStateMachine:
@@ -173,20 +178,9 @@ class RecordStateMachine:
         Returns None after a pause. The caller then writes what is staged, and applies the same entry again.
         """
         commands, state = self._commands(index, entry), self.state
-        term_before, revision_before = state.applied_term, state.revision
-        # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
-        members_before = (
-            None if commands else Members(state.configuration_index, state.configuration.SerializeToString())
-        )
-        advance(state, index, entry)
-        if entry.term != term_before and state.recovered_modes:
-            self._adopt_recovered_modes(entry.term)
-        if not state.HasField("unfinished"):
-            self.dedupe.evict(len(commands), staged)
-            self._progress = EntryProgress(state.history_changes, [])
-        else:
-            self._progress.resume(state, entry)
-        progress = self._progress
+        revision_before = state.revision
+        before = self._begin_entry(index, entry, commands, staged)
+        outcomes = self._progress.outcomes
 
         if not state.postponed_records:
             is_finished = self._apply_commands(commands, staged)
@@ -199,9 +193,9 @@ class RecordStateMachine:
             self._parsed.pop(index, None)
             self._progress = EntryProgress(0, [])
         else:
-            self._pause(index, entry, term_before, members_before)
+            self._pause(index, entry, before)
         stage_state(state, self._group, staged)
-        return progress.outcomes if is_finished else None
+        return outcomes if is_finished else None
 
     def _apply_commands(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
         """Apply the commands that have no outcome yet, and shorten the watches' history. False after a pause."""
@@ -289,18 +283,23 @@ class RecordStateMachine:
     def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Remove the expired records under the keys of a command, then run its operations. False after a pause.
 
-        Their effects go into `progress`. Raises NotApplied if the command itself has changed nothing.
+        `progress` tells where a paused command continues. In the first phase, its `version` is 0, and `operations`
+        counts the keys that were checked for expiry. In the second, `version` is that of the command's first change,
+        and `operations` counts those that have run, whose `effects` it collects.
+
+        Raises NotApplied if the command itself has changed nothing.
         """
         operations = command.operations
-        has_removed_expired = progress.version != 0  # the version of its first change is set after that
-        if not has_removed_expired:
+        if not progress.version:
             if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
                 return False
             progress.version, progress.operations = self.state.revision + 1, 0
 
         # Nothing that is stored matters to unconditional Sets and Deletes in a partition without TTLs.
         is_plain = not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
-        if is_plain and command.step is not None:  # after a pause, its many entries are not all parsed again
+        if is_plain and command.step is not None:
+            # A command that has claimed unique values is plain only if no other record can hold them. That is not
+            # checked again after a pause, because it parses all of the command's index entries.
             is_plain = not progress.operations and are_uncontested(operations, grants_of(command))
         if is_plain or not operations:
             progress.effects += self._change_records(operations[progress.operations :], staged)
@@ -324,6 +323,10 @@ class RecordStateMachine:
         versions: bytes = b"",
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
+
+        A row is a tag (1 byte), the version (8), the version at its creation (8), and the *content*, which is the same
+        as in the operation: the size of the index entries, the entries, and the value. NO_INDEXES is that size for no
+        entries, so it is also the content of a record with nothing in it.
 
         It ends early, after at least one operation, if `staged.must_pause`. Besides the row and its index entries, a
         change goes to whatever is active in the group: consistent snapshots (`instants`) keep the old row, the journals
@@ -359,7 +362,7 @@ class RecordStateMachine:
             if kind == SET:
                 version = revision.to_bytes(8, "big")
                 create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
-                new = ROW + (versions or version + create_version) + content
+                new = ROW + (versions or (version + create_version)) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
                 # As `add_rows`, but faster. The row that is replaced is work, and no cost for the user.
@@ -593,15 +596,33 @@ class RecordStateMachine:
         self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
         return encode_effect(RESTORED, version)
 
-    # Pauses, and entries that are not plain writes
+    # The beginning of an entry, pauses, and commands that are not writes
 
-    def _pause(self, index: int, entry: LogEntry, term_before: int, members_before: Members | None) -> None:
+    def _begin_entry(
+        self, index: int, entry: LogEntry, commands: Sequence[ParsedCommand], staged: StagedBatch
+    ) -> BeforeEntry:
+        """Move the group's state to the entry's index, term and log time, and set `_progress` to where it starts."""
+        state = self.state
+        # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
+        configuration = None if commands else state.configuration.SerializeToString()
+        before = BeforeEntry(state.applied_term, state.configuration_index, configuration)
+        advance(state, index, entry)
+        if entry.term != before.applied_term and state.recovered_modes:
+            self._adopt_recovered_modes(entry.term)
+        if state.HasField("unfinished"):  # this entry has paused before
+            self._progress.resume(state, entry)
+        else:
+            self.dedupe.evict(len(commands), staged)
+            self._progress = EntryProgress(state.history_changes, [])
+        return before
+
+    def _pause(self, index: int, entry: LogEntry, before: BeforeEntry) -> None:
         """Mark the entry as not applied yet, and store how far it has got, so that it continues after a restart."""
         state = self.state
-        state.applied_index, state.applied_term = index - 1, term_before
-        if members_before is not None:
-            state.configuration_index = members_before.entry_index
-            state.configuration.ParseFromString(members_before.configuration)
+        state.applied_index, state.applied_term = index - 1, before.applied_term
+        if before.configuration is not None:
+            state.configuration_index = before.configuration_index
+            state.configuration.ParseFromString(before.configuration)
         self._progress.pause(state, entry)
 
     def _write_postponed_index_rows(self, staged: StagedBatch) -> None:
