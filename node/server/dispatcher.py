@@ -162,14 +162,17 @@ class Dispatcher:
         size = len(request) if isinstance(request, bytes) else request.ByteSize()
         method_counters = counters.methods[method.name]
         arrived_at = started_at = self._clock.now()
-        # What the request has acquired or learned so far, for the `finally` block.
-        fair_share_name, running_in = "", None
-        deadline, message, response, request_id, reason = 0.0, None, None, b"", "CANCELLED"
+        # What the request holds, which step 6 releases.
+        fair_share_name = ""
+        running_in = None
+        # What is known about it so far, which step 6 reports.
+        deadline, message, response, reason = 0.0, None, None, "CANCELLED"
+        request_id = b""
         counters.in_flight += 1
         try:
             # 1. Wait for a turn. The request is not parsed until it has one, so that a refusal is cheap (P13).
             deadline = arrived_at + self._time_allowed_s(timeout_s)
-            is_busy = counters.in_flight > self._fair_share.counted_from
+            is_busy = counters.in_flight > self._fair_share.counted_from  # half of the limit
             if is_busy:
                 fair_share_name = self._take_fair_share(method, caller)
             if method.lane is not None:
@@ -199,24 +202,25 @@ class Dispatcher:
                 self._until_sample = self._observer.begin(method, message, caller, deadline, arrived_at)
             if (user := caller.permissions) is not None:
                 self._access.authorize(method, message, caller)
-            handler = self._handler_for(method, request, caller) if method.for_unnamed else self.handlers[method]
+            adapts_to_old_clients = method.for_unnamed is not None
+            handler = self._handler_for(method, request, caller) if adapts_to_old_clients else self.handlers[method]
             if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header
                 request_id = self._request_ids.adopt(method, message, caller)
                 if request_id and not hasattr(message, "request_id"):
                     handler = partial(handler, request_id=request_id)
 
-            # 4. Run the handler.
-            is_audited = method.kind == "change"
-            if not is_audited and method.later_lane is None:
-                if user is None or not method.takes_user:
-                    response = await handler(message, deadline)
-                elif method.operation_checks is None and not (user.reserved_names and method.mutates):
-                    response = await handler(message, deadline, user)
-                else:  # a user's batch, or a write that might take the name of another user's index
-                    response = await self._run_checked(method, message, caller, deadline, handler)
-            elif is_audited:  # an administrator changes the cluster, its users or its indexes
+            # 4. Run the handler. Three kinds of request need something around it; a Get or a Set usually does not.
+            is_administrative = method.kind == "change"  # it changes nodes, users or indexes, and is audited
+            may_be_large_lookup = method.later_lane is not None
+            passes_user = user is not None and method.takes_user
+            needs_further_permissions = passes_user and needs_further_checks(method, user)
+            if not (is_administrative or may_be_large_lookup or needs_further_permissions):
+                response = await (handler(message, deadline, user) if passes_user else handler(message, deadline))
+            elif is_administrative:
                 response = await self._access.run_change(method, message, caller, deadline, handler)
-            else:  # a lookup, which moves to another lane if it has many matches
+            elif not may_be_large_lookup:
+                response = await self._run_checked(method, message, caller, deadline, handler)
+            else:  # the handler moves the request to another lane if it finds many matches
                 assert method.later_lane is not None
                 change = LaneChange(
                     lane=running_in,
@@ -471,6 +475,13 @@ class Dispatcher:
                 # OVERLOADED would say that nothing was applied.
                 raise error_for(Reason.UNKNOWN, f"the request was processed, but {error}") from error
             raise
+
+
+def needs_further_checks(method: Method, user: Permissions | None) -> bool:
+    """Whether `authorize` is not enough: for a batch, or for a write that could take another user's index name."""
+    if method.operation_checks is not None:
+        return True
+    return method.mutates and user is not None and bool(user.reserved_names)
 
 
 def size_of(message: bytes | Message) -> int:
