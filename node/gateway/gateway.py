@@ -5,9 +5,9 @@ The dispatcher (server/dispatcher.py) has admitted a request and checked its per
 that partition's Raft group, on this node or another, with retries. A write becomes a *command* and passes the
 *submitter*, which hands it to the router, or to the transaction coordinator if it needs a new unique value.
 
-A write takes effect once under its request ID and its *anchor*, the log time from which its outcome is kept. A caller
-that gives neither gets both from the gateway, so only the gateway's own retries are safe. For a caller that gives only
-an ID, all gateways must agree on the anchor (router/anchors.py).
+A write takes effect once under its request ID and its *anchor*, the log time from which its outcome is kept. If the
+caller gives neither, the gateway draws an ID and the router adds an anchor, so only the router's own retries are safe.
+If the caller gives only an ID, every attempt must get the anchor of the first one (router/anchors.py).
 
 Queries, bulk operations and watches have services of their own, which the gateway only builds and calls.
 
@@ -227,7 +227,7 @@ class Gateway:
             await self._learn_anchor(command, partition, deadline)
 
     async def _learn_anchor(self, command: Command, partition: int, deadline: float) -> None:
-        """Give such a command its real anchor, which takes a read and a commit."""
+        """Look up the anchor of the request's first attempt before the command is sent, by a read and a commit."""
         command.anchor_ms = await first_anchor_ms(
             self.router, group_of_partition(partition), command.request_id, command.anchor_ms, command.owner, deadline
         )

@@ -94,8 +94,9 @@ class LeaderService:
         self._history = history
         self._limits = limits
         self._checking = IterationSlice(now=clock.now, work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
-        """The time slice for checking commands, shared because one frame can bring many requests."""
+        """The time for checking commands in one iteration of the event loop. When it `is_over`, large ones wait."""
         self._commit_timer = CommitTimer(groups.is_leader)
+        """Ends packed commands after their timeouts. One timer for all is cheaper than one for each."""
 
     # Packed calls
 
@@ -222,7 +223,7 @@ class LeaderService:
         outcomes: list[asyncio.Future[Applied]] = []
         predecessor: ParsedCommand | None = None
         for group, encoded, command in checked:
-            follows_rejection = in_order and bool(outcomes) and outcomes[-1].done()
+            follows_rejection = in_order and bool(outcomes) and outcomes[-1].done()  # nothing commits that fast
             if follows_rejection:
                 outcomes.append(outcomes[-1])
                 continue
