@@ -1,6 +1,15 @@
-"""Applies the committed entries of all groups, in slices that do not block the event loop (P8).
+"""Applies the committed entries of all groups of a node, without blocking the event loop for long (P8).
 
-A *slice* is the work between two turns of the event loop. Entries that do not fit stay in their group's *backlog*.
+The write loop (write_loop.py) calls `take_slices`, which collects the newly committed entries and cuts them into
+*slices*. A slice is the work between two turns of the event loop. For each slice, `apply` passes the entries to the
+state machines of their groups. These *stage* their changes: they add them to a batch in memory, which the write loop
+then writes to the engine. Usually there is one slice, and all of its entries are applied.
+
+The cost of an entry is known only once it runs, so a slice can use up its time or its work early. Its remaining entries
+then go to the `Backlog`, from which later group commits take them, group by group. A state machine may also pause
+within a heavy entry, which then goes to the backlog too. Within a group, entries are always applied in log order.
+
+The applier also deletes applied entries from the logs (`compact_logs`). See docs/internals/consensus.md.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -32,8 +41,8 @@ from .usage_counters import UsageCounters
 EntryObserver: TypeAlias = Callable[[Mapping[bytes, bytes | None]], None]
 """Gets all changes of the unwritten batch after each entry of its group, and after each pause within an entry."""
 
-WARMED_BYTES_MAX = 16 * 1024 * 1024
-"""The group commit waits for no more than this. Such large records are applied in many cycles anyway."""
+PREFETCHED_BYTES_MAX = 16 * 1024 * 1024
+"""The most that is prefetched for one slice. Larger records are applied over many group commits anyway."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +56,7 @@ class ApplierConfig:
     * `work_max`: the work of a slice (statemachine/cost.py). The rest of its entries become the *backlog* of their
       groups, of which each group commit applies one slice. So heavy records delay no other group, nor storing (P12).
     * `backlog_bytes_max`: a group whose backlog has entries of this size stores no further ones.
-    * `bytes_stored_max`: log entries of all groups in one engine write. Further groups wait for the next cycle.
+    * `bytes_stored_max`: log entries of all groups in one engine write. Further groups wait for the next one.
     * `compact_entries_min`, `compact_bytes_min`: a log is compacted if at least this much can be deleted. Lowering them
       causes more work in each group commit.
     * `delete_entries_max`, `delete_bytes_max`: log entries that one group commit deletes from the engine. It may always
@@ -68,7 +77,7 @@ class ApplierConfig:
 
 
 class EntryToApply(msgspec.Struct, frozen=True):
-    """A committed entry, the state machine that applies it, and the keys that this reads."""
+    """A committed entry, the state machine that applies it, and the keys that applying it will read."""
 
     group: int
     state_machine: StateMachine
@@ -92,14 +101,15 @@ class Failure(NamedTuple):
     is_damage: bool
 
 
-class FailedGroup(NamedTuple):
-    """A group whose committed entries can't be applied, and the commands that wait for them.
+ROWS_REPLACED = Failure("the rows were replaced or marked damaged after the entries were taken", is_damage=False)
+"""The failure of an entry whose state machine is no longer that of its group. This needs no report."""
 
-    `failure` is None if the rows were replaced or marked damaged after the entries were taken.
-    """
+
+class FailedGroup(NamedTuple):
+    """A group whose committed entries can't be applied, and the commands that wait for them."""
 
     group: int
-    failure: Failure | None
+    failure: Failure
     pending: Sequence[PendingCommand]
 
 
@@ -112,7 +122,8 @@ class Applier:
         """Limits only time, between entries. The staged batch limits the work, so no state machine sees a clock."""
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
-        self.tallies = UsageCounters(engine, self.state_machines)
+        self.backlog = Backlog(self.state_machines)
+        self.usage_counters = UsageCounters(engine, self.state_machines)
         self.entry_observers: dict[int, list[EntryObserver]] = {}
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
@@ -120,15 +131,11 @@ class Applier:
         """Whether a slice may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
         self.may_postpone = False
         """Whether index rows may be written after their records (statemachine/index_rows.py)."""
-        self._have_postponed: set[int] = set()
-        """The groups that have had postponed rows since the last moment at which no group had any."""
-        self.backlog: dict[int, list[EntryToApply]] = {}
-        """The entries that were taken and are not applied yet. The group that has waited longest comes first."""
-        self._late_groups: set[int] = set()
-        """The groups that have a backlog because a slice ran out of time before it reached them."""
+
+    # Applying
 
     def take_slices(self, replicas: Iterable[Replica[PendingCommand]]) -> list[list[EntryToApply]]:
-        """Take the committed entries of the replicas, cut into slices. There is always at least one slice."""
+        """Take the committed entries of the replicas, cut into slices. There is always one, which may be empty."""
         taken: list[EntryToApply] = []
         for replica in replicas:
             for committed in replica.take_committed():
@@ -136,7 +143,7 @@ class Applier:
                 try:
                     keys = state_machine.keys_to_prefetch(entry.index, entry.content)
                 except UnknownCommand:
-                    keys = []  # `apply` meets it again
+                    keys = []  # `apply` gets the same error, and reports it
                 taken.append(EntryToApply(replica.group, state_machine, committed, keys))
         return self._cut_into_slices(taken)
 
@@ -152,80 +159,39 @@ class Applier:
             slices[-1].append(each)
         return slices
 
-    def take_backlog(self) -> list[list[EntryToApply]]:
-        """Take the backlog whose turn it is, cut into slices. What `apply` leaves is the new backlog."""
-        group = self._next_in_turn()
-        is_current = self.backlog[group][0].state_machine is self.state_machines.get(group)
-        if group in self._late_groups and is_current and not self._have_postponed:
-            return self._cut_into_slices(self._take_late())
-        self._late_groups.discard(group)
-        entries = self.backlog.pop(group)
-        by_machine = groupby(entries, key=lambda each: each.state_machine)  # a snapshot may have replaced it meanwhile
-        return [slice_ for _, own_entries in by_machine for slice_ in self._cut_into_slices(own_entries)]
-
-    def _take_late(self) -> list[EntryToApply]:
-        """Take the backlog of the late groups, which share one turn because nothing suggests heavy entries.
-
-        A CPU limit pauses the node in the middle of a slice. One cycle for each group would then take seconds.
-        """
-        taken: list[EntryToApply] = []
-        size = 0
-        for group, entries in list(self.backlog.items()):
-            if size >= self.config.bytes_max:  # nothing is stored during a turn
-                break
-            if group in self._late_groups and entries[0].state_machine is self.state_machines.get(group):
-                self._late_groups.remove(group)
-                taken += self.backlog.pop(group)
-                size += sum(len(each.committed.entry.encoded) for each in entries)
-        return taken
-
-    def _next_in_turn(self) -> int:
-        """The group whose backlog is next. An index query needs a moment when none of its groups has postponed rows.
-
-        So a group that has caught up waits for the others, or two groups with heavy writes could keep queries out.
-        """
-        catching_up = self.catching_up()
-        self._have_postponed = self._have_postponed | catching_up if catching_up else set()
-        caught_up = self._have_postponed - catching_up
-        return next(group for group in self.backlog if group not in caught_up)
-
-    def catching_up(self) -> set[int]:
-        """The groups that write postponed index rows in the next cycles."""
-        return {group for group, entries in self.backlog.items() if entries[0].state_machine.state.postponed_records}
-
-    def is_behind(self, replica: Replica[PendingCommand]) -> bool:
-        """Whether a replica must store nothing more for now, because entries stay in memory until they are applied."""
-        backlog = self.backlog.get(replica.group)
-        if backlog is None:
-            return False
-        return sum(len(each.committed.entry.encoded) for each in backlog) >= self.config.backlog_bytes_max
-
-    def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:  # noqa: C901 - splitting it would add a call to every entry
+    def apply(self, slice_: Sequence[EntryToApply], batch: WriteBatch) -> tuple[list[AppliedEntry], list[FailedGroup]]:
         """Stage what the entries change: rows, index entries, outcomes and states, for one atomic write (P4).
 
-        If a row is damaged or a command unknown, none of the group's entries in this slice take effect, and no later
-        ones until the rows are replaced.
+        Returns the entries that were applied to their end, and the groups that have failed. All other entries are in
+        the backlog. A group fails if a row is damaged or a command unknown. Then none of its entries in this slice take
+        effect, and no later ones until its rows are replaced.
         """
-        work_max, backlog = self.config.work_max, self.backlog
+        work_max, groups_with_backlog = self.config.work_max, self.backlog.by_group
         staged = self._staged(batch)
         staged.prefetch(
-            chain.from_iterable(each.reads for each in slice_ if each.may_prefetch and each.group not in backlog)
+            chain.from_iterable(
+                each.reads for each in slice_ if each.may_prefetch and each.group not in groups_with_backlog
+            )
         )
         applied: list[AppliedEntry] = []
-        failures: dict[int, Failure | None] = {}
-        self._slice.renew()  # after the prefetch, whose rows would have to be read again
+        failures: dict[int, Failure] = {}
+        self._slice.renew()  # the time counts from here, or a slow prefetch would have been in vain
         for each in slice_:
             group, state_machine, committed = each.group, each.state_machine, each.committed
             if self.state_machines.get(group) is not state_machine:
-                failures.setdefault(group, None)
+                failures.setdefault(group, ROWS_REPLACED)
             if group in failures:
                 continue
-            is_late = applied and self._slice.spend(0)  # out of time, after at least one entry
-            if is_late and group not in backlog and group != applied[-1].group:
-                self._late_groups.add(group)
-            if is_late or group in backlog or staged.bytes_read + staged.cost.work >= work_max:
-                self._put_back(each)
+
+            is_out_of_time = bool(applied) and self._slice.spend(0)  # never before the first entry, to ensure progress
+            is_out_of_work = staged.bytes_read + staged.cost.work >= work_max
+            follows_waiting_entry = group in groups_with_backlog
+            must_wait = is_out_of_time or is_out_of_work or follows_waiting_entry
+            if must_wait:
+                is_late = is_out_of_time and not follows_waiting_entry and group != applied[-1].group
+                self.backlog.add(each, is_late=is_late)
                 continue
+
             staged.changed_by.clear()
             staged.is_awaited = bool(committed.pending)
             try:
@@ -234,28 +200,20 @@ class Applier:
                     self._notify_observers(group, staged)
                 if staged.changed_by:
                     note_changes(committed.pending, staged.changed_by)
-                if outcomes is None:  # it has paused within the entry
-                    self._put_back(each)
-                else:
+                if outcomes is not None:
                     applied.append(AppliedEntry(group, committed, outcomes))
-            except Damaged as error:
-                failures[group] = Failure(f"a row that a command needs is damaged: {error}", is_damage=True)
+                else:  # the state machine has paused within the entry, and continues there when it gets it again
+                    self.backlog.add(each)
+            except (Damaged, UnknownCommand) as error:
+                failures[group] = failure_of(error, committed.entry.index)
                 discard_staged(batch, group)
-            except UnknownCommand as error:
-                reason = f"this version can't read entry {committed.entry.index}: {error}"
-                failures[group] = Failure(reason, is_damage=False)
-                discard_staged(batch, group)
-        self.tallies.add_changes(staged)
+        self.usage_counters.add_changes(staged)
         if not failures:
             return applied, []
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
 
-    def _notify_observers(self, group: int, staged: StagedBatch) -> None:
-        for observe in self.entry_observers[group]:
-            observe(staged.changes)
-
     def _staged(self, batch: WriteBatch) -> StagedBatch:
-        """A batch that ends wherever the feature level allows it to."""
+        """Wrap the batch for the state machines, with the ways to pause that the cluster's feature level allows."""
         staged = StagedBatch(self._engine, batch)
         staged.may_pause_ranges = self.may_divide_ranges
         if self.may_divide_entries:
@@ -264,9 +222,23 @@ class Applier:
             staged.postpone_at_work = 2 * self.config.work_max
         return staged
 
-    def _put_back(self, entry: EntryToApply) -> None:
-        """Add an entry to the backlog. Its rows are not prefetched again: they are large, and a slice needs few."""
-        self.backlog.setdefault(entry.group, []).append(msgspec.structs.replace(entry, may_prefetch=False))
+    def _notify_observers(self, group: int, staged: StagedBatch) -> None:
+        for observe in self.entry_observers[group]:
+            observe(staged.changes)
+
+    # Entries that had to wait
+
+    def take_backlog(self) -> list[list[EntryToApply]]:
+        """Take the waiting entries whose turn it is, cut into slices. `apply` puts back those that must wait again."""
+        runs = self.backlog.take_turn(self.config.bytes_max)
+        return [slice_ for run in runs for slice_ in self._cut_into_slices(run)]
+
+    def is_behind(self, replica: Replica[PendingCommand]) -> bool:
+        """Whether a replica must store nothing more for now, because entries stay in memory until they are applied."""
+        waiting = self.backlog.by_group.get(replica.group)
+        return waiting is not None and encoded_bytes(waiting) >= self.config.backlog_bytes_max
+
+    # Compacting the logs
 
     def compact_logs(self, replicas: Iterable[Replica[PendingCommand]], batch: WriteBatch, stored_bytes: int) -> None:
         """Delete log entries that no member needs, if there are enough of them.
@@ -299,10 +271,91 @@ class Applier:
         )
 
 
+class Backlog:
+    """The committed entries that did not fit into their slice, and the order in which their groups get a turn.
+
+    Each group commit gives one turn, to the group that has waited longest. So heavy entries delay no other group for
+    long. There are two exceptions:
+
+    * A group is *late* if a slice ran out of time on the entries of other groups. Nothing suggests that its own entries
+      are heavy, so late groups share one turn. Otherwise a CPU limit, which pauses the node in the middle of a slice,
+      would cost one group commit for each group, and seconds in all.
+    * A group is *catching up* while it writes index rows that it has postponed (statemachine/index_rows.py). An index
+      query needs a moment at which none of its groups has such rows. So a group that has caught up gets no turn until
+      all others have too, or two groups with heavy writes could keep queries out.
+    """
+
+    def __init__(self, state_machines: Mapping[int, StateMachine]) -> None:
+        self._state_machines = state_machines
+        self.by_group: dict[int, list[EntryToApply]] = {}
+        """The waiting entries of each group that has some. The group that has waited longest comes first."""
+        self._late_groups: set[int] = set()
+        self._have_postponed: set[int] = set()
+        """The groups that have had postponed rows since the last moment at which no group had any."""
+
+    def add(self, entry: EntryToApply, *, is_late: bool = False) -> None:
+        """Let an entry wait. Its rows are not prefetched again, because they are large and a slice needs few."""
+        if is_late:
+            self._late_groups.add(entry.group)
+        self.by_group.setdefault(entry.group, []).append(msgspec.structs.replace(entry, may_prefetch=False))
+
+    def take_turn(self, bytes_max: int) -> list[list[EntryToApply]]:
+        """Remove the entries whose turn it is, and return them in *runs*, which must not share a slice.
+
+        There is one run, unless a snapshot transfer has replaced the group's state machine between two of its entries.
+        """
+        group = self._next_in_turn()
+        if self._may_share_turn(group) and not self._have_postponed:
+            return [self._take_late_groups(bytes_max)]
+        self._late_groups.discard(group)
+        entries = self.by_group.pop(group)
+        return [list(run) for _, run in groupby(entries, key=lambda each: each.state_machine)]
+
+    def catching_up(self) -> set[int]:
+        """The groups that write postponed index rows in the next group commits."""
+        return {group for group, entries in self.by_group.items() if entries[0].state_machine.state.postponed_records}
+
+    def _next_in_turn(self) -> int:
+        catching_up = self.catching_up()
+        self._have_postponed = (self._have_postponed | catching_up) if catching_up else set()
+        caught_up = self._have_postponed - catching_up
+        return next(group for group in self.by_group if group not in caught_up)
+
+    def _may_share_turn(self, group: int) -> bool:
+        has_same_state_machine = self.by_group[group][0].state_machine is self._state_machines.get(group)
+        return group in self._late_groups and has_same_state_machine
+
+    def _take_late_groups(self, bytes_max: int) -> list[EntryToApply]:
+        taken: list[EntryToApply] = []
+        size = 0
+        for group, entries in list(self.by_group.items()):
+            if size >= bytes_max:  # the node stores no new entries during a turn, so it must be short
+                break
+            if self._may_share_turn(group):
+                self._late_groups.remove(group)
+                taken += self.by_group.pop(group)
+                size += encoded_bytes(entries)
+        return taken
+
+
+def encoded_bytes(entries: Iterable[EntryToApply]) -> int:
+    return sum(len(each.committed.entry.encoded) for each in entries)
+
+
 def note_changes(pending: Sequence[PendingCommand], changed_by: Iterable[tuple[int, int]]) -> None:
-    """Tell the commands of an entry what they have changed in this slice. None are pending at a follower."""
-    for position, changed in changed_by if pending else ():
-        pending[position].changed_bytes += changed
+    """Add to each command of an entry the bytes that it has changed in this slice.
+
+    `changed_by` has the position of a command in the entry, and its bytes. At a follower, no commands are pending.
+    """
+    if pending:
+        for position, changed_bytes in changed_by:
+            pending[position].changed_bytes += changed_bytes
+
+
+def failure_of(error: Damaged | UnknownCommand, index: int) -> Failure:
+    if isinstance(error, Damaged):
+        return Failure(f"a row that a command needs is damaged: {error}", is_damage=True)
+    return Failure(f"this version can't read entry {index}: {error}", is_damage=False)
 
 
 def discard_staged(batch: WriteBatch, group: int) -> None:
@@ -310,7 +363,7 @@ def discard_staged(batch: WriteBatch, group: int) -> None:
         del batch.changes[key]
 
 
-def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure | None]) -> list[FailedGroup]:
+def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure]) -> list[FailedGroup]:
     """The groups that failed in a slice, each with all of its commands in the slice."""
     pending: dict[int, list[PendingCommand]] = {group: [] for group in failures}
     for each in slice_:
@@ -319,10 +372,12 @@ def failed_groups(slice_: Iterable[EntryToApply], failures: Mapping[int, Failure
     return [FailedGroup(group, failures[group], commands) for group, commands in pending.items()]
 
 
-async def prefetch_entries(engine: Engine, warming: ColdReadDetector, entries: Sequence[EntryToApply]) -> bool:
+async def prefetch_entries(engine: Engine, cold_reads: ColdReadDetector, entries: Sequence[EntryToApply]) -> bool:
     """Prefetch the outcomes, records and perhaps index rows that a slice of entries will read and change.
 
-    Returns whether it has waited, which it does only for rows that are not cached. Raises EngineFailed.
+    Threads read the rows that are not cached, so that `apply` does not block the event loop on the disk. Index rows
+    are included only if the engine keeps all rows in one tree, where a write must first read the page that it changes.
+    Returns whether it has waited for the threads. Raises EngineFailed.
     """
     keys: list[bytes] = []
     contents: dict[bytes, bytes] = {}
@@ -335,7 +390,7 @@ async def prefetch_entries(engine: Engine, warming: ColdReadDetector, entries: S
             if engine.is_one_tree:
                 built |= each.state_machine.built_entries(entry.index, entry.content)
     further = partial(changed_index_keys, contents, built) if engine.is_one_tree else None
-    cold_keys = warming.cold_keys([*(key for key in keys if key not in contents), *contents], further)
+    cold_keys = cold_reads.cold_keys([*(key for key in keys if key not in contents), *contents], further)
     if cold_keys:
-        await engine.warm(cold_keys, further, WARMED_BYTES_MAX)
+        await engine.warm(cold_keys, further, PREFETCHED_BYTES_MAX)
     return bool(cold_keys)

@@ -292,7 +292,7 @@ class Replication:
 
     @property
     def tallies(self) -> UsageCounters:
-        return self._applier.tallies
+        return self._applier.usage_counters
 
     @property
     def entry_observers(self) -> dict[int, list[EntryObserver]]:

@@ -20,7 +20,7 @@ def test_applications_through_all_faults(seed):
 
     def pausing(original):
         async def apply_backlog(self):
-            first = next(iter(self._applier.backlog.values()))[0]
+            first = next(iter(self._applier.backlog.by_group.values()))[0]
             divided.append(first.state_machine.state.HasField("unfinished"))
             await self._clock.sleep(PAUSE_S)
             await original(self)

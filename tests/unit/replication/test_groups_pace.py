@@ -9,7 +9,7 @@ from support.single_node_groups import leading_groups, propose
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
 from ringhold.node.replication import write_loop
-from ringhold.node.replication.write_loop import CYCLE_S_PER_COMMAND
+from ringhold.node.replication.write_loop import INTERVAL_S_PER_COMMAND
 from ringhold.node.storage.memory import MemoryEngine
 
 
@@ -50,7 +50,7 @@ async def run_callers(count: int, interval_s: float) -> None:
 
 def test_write_cycles_are_paced_by_pending_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """With many pending commands, write cycles keep the minimum interval, and every caller makes progress."""
-    limit_s = 50 * CYCLE_S_PER_COMMAND  # more commands would need several engine writes in a cycle
-    monkeypatch.setattr(write_loop, "CYCLE_S_MAX", limit_s)
-    for count, interval_s in ((20, 20 * CYCLE_S_PER_COMMAND), (60, limit_s)):
+    limit_s = 50 * INTERVAL_S_PER_COMMAND  # more commands would need several engine writes in a cycle
+    monkeypatch.setattr(write_loop, "INTERVAL_S_MAX", limit_s)
+    for count, interval_s in ((20, 20 * INTERVAL_S_PER_COMMAND), (60, limit_s)):
         simulate(run_callers(count, interval_s))

@@ -56,7 +56,7 @@ async def apply_in_slices(groups: int, applied: list[int]) -> None:
 
 def test_a_slice_applies_a_limited_number_of_commands(monkeypatch: pytest.MonkeyPatch, applied: list[int]) -> None:
     """P8: between two turns of the event loop no more than `reads_max` rows are read, for one group and for several."""
-    monkeypatch.setattr(write_loop, "CYCLE_S_PER_COMMAND", 0.0)  # time stands still while turns are counted
+    monkeypatch.setattr(write_loop, "INTERVAL_S_PER_COMMAND", 0.0)  # time stands still while turns are counted
     for groups in (1, 5):
         simulate(apply_in_slices(groups, applied))
 
