@@ -289,7 +289,7 @@ async def test_too_much_metadata_fails_only_its_call():
 async def test_unfinished_headers_count_as_buffers():
     """They are not authenticated yet. A connection may have a quarter of the memory."""
     async with server_with(buffer_bytes_max=40 * KIB) as served, http_connection(served.port) as client:
-        client.call(1, GET, [("x-large", "x" * 15 * KIB)])
+        client.call(1, GET, [("x-large", "x" * 4 * KIB)])  # it fits even if a turn ends within it
         client.message(1, REQUEST)
         assert (await client.status())[1] == OK
         client.send(HEADERS, literal("x-large", "x" * 15 * KIB), stream=3)
