@@ -1,9 +1,16 @@
-"""State machines for the calls of a client: events in, effects out, no I/O.
+"""Decides where a client sends each request, and whether it tries again after a failure. No I/O.
 
-A *call* is one operation of the application, and an *attempt* one request that it sends. A call sends its request to
-the best endpoint, and waits while that node works (_async/watchdog.py). After a failure its `RetryState` decides
-whether it tries again. A first attempt at the known leader skips all failure handling. The clients carry out the
-effects. See docs/reference/python.md.
+A *call* is one operation of the application, such as a Get, and an *attempt* is one request that the call sends. Each
+call is a state machine that returns *effects* and receives *events*. The client carries out an effect, such as
+SendRequest, and passes what happened to `handle`, until the effect is Finish or Fail.
+
+A usual Get or Set takes two steps. `Call.start` returns a SendRequest for the leader of the key's partition, and
+`Call.handle` turns the response into a Finish. `ReadCall` and `MutationCall` supply the request and parse the response.
+
+Everything else goes through `Call._next_step`, which fetches the topology if needed, and then makes an attempt. After a
+failure, the call's `RetryState` (retry_state.py) decides whether the error is final. If it is not, `Call._retry` moves
+to another endpoint or pauses, until the deadline. Retries that could worsen an overload also need a token from the
+*retry budget*, which all calls of the client share (retry_budget.py). See docs/reference/python.md.
 """
 
 import random
@@ -51,6 +58,9 @@ ATTEMPT_S_MAX = 3_600.0
 FAILOVERS_MAX = 4
 """The number of unreachable endpoints after which a call pauses before it tries the next one."""
 
+UNADAPTED_LEVEL_MIN = max(VALUES_LEVEL, PYTHON_PATTERNS_LEVEL)
+"""From this feature level on, a cluster understands requests as they are. See `_adapt_to_feature_level`."""
+
 ENDPOINT_FAILURES = frozenset(
     {
         Reason.NO_ENDPOINT,
@@ -75,7 +85,8 @@ FIRST_CONTACT_PAUSE_S = 0.01
 """How often a call checks whether another call has found out which cluster the client belongs to."""
 
 STANDSTILLS_MAX = 3
-"""How often a call to a local directory gets its timeout again. An event loop that is always late must not stall it."""
+"""How often a call to a local directory restarts its timeout after the machine was suspended. Without a limit, an event
+loop that is always late would keep the call from ending."""
 
 QUEUED_KEYS_MAX = 1_024
 """The size at which a cache of queued keys is cleared. That costs a transaction at most one wasted run."""
@@ -130,21 +141,25 @@ class Fail:
 
 
 class ResponseReceived(Struct):
+    """Event: the node has answered a SendRequest."""
+
     response: Any
 
 
 @dataclass(slots=True)
 class AttemptFailed:
+    """Event: a SendRequest has ended with an error of the node or of the connection."""
+
     error: RingholdError
 
 
 @dataclass(slots=True)
 class SleepEnded:
-    pass
+    """Event: the time of a Sleep has passed."""
 
 
 class AllEnded(Struct):
-    """The ResponseReceived or the AttemptFailed of each request, in their order."""
+    """Event: all requests of a SendAll have ended. It has a ResponseReceived or an AttemptFailed for each, in order."""
 
     events: "Sequence[Event]"
 
@@ -158,15 +173,18 @@ class PartialResultsOffer:
     """Whether the last gateway let this client fetch partial results from the leaders itself. See page_calls.py."""
 
     is_made: bool = False
+    """The offer for `find` and `scan`."""
     is_made_for_criteria: bool = False
     """The same offer for `query`, which needs a later feature level than `find` and `scan`."""
     paused_until: float = -inf
+    """Until when the client ignores both offers, because a leader has failed."""
 
 
 class QueuedKeys:
-    """The keys that had a queue of tickets when they were last read, so that a transaction on them takes its turn.
+    """The keys for which transactions were queueing when the client last read them.
 
-    A `Record` does not carry this, because it is no property of the record. See tickets.py.
+    Transactions that conflict on a key draw numbered *tickets* and run in that order (tickets.py). A transaction that
+    reads one of these keys joins the queue. A `Record` does not carry this, because it is no property of the record.
     """
 
     def __init__(self) -> None:
@@ -194,10 +212,10 @@ class CallContext:
     config: ClientConfig
     rng: random.Random
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
-    share_offer: PartialResultsOffer = field(default_factory=PartialResultsOffer)
+    partial_results_offer: PartialResultsOffer = field(default_factory=PartialResultsOffer)
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
     claimed_indexes: dict[str, IndexClaims] = field(default_factory=dict)
-    """The unique indexes that are looked up through claims, by name."""
+    """The unique indexes, by name, in which one leader can look up a value through its claim (page_calls.py)."""
     claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], IndexClaims]] = field(default_factory=dict)
     """The unique indexes with claims that have served `query`, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
@@ -216,54 +234,146 @@ class CallContext:
         return record_of(key, response)
 
 
-class Call(ABC, Generic[Result]):
-    """The common part of calls: deadline, endpoint, backoff. It prefers the leader of `key`, if there is one key.
+class FailureHistory(Struct):
+    """What has gone wrong in a call so far. It determines when the next attempt is made.
 
-    `start` returns the first effect, and `handle` the next for each event. `_next_step` fetches the topology if needed,
-    and then makes the subclass's `_attempt`. After a failure, `_retry` moves to another endpoint or pauses.
+    A *refusal* is an attempt that failed as OVERLOADED. The node is alive, and has not run the request.
     """
 
-    lane = ""
-    """The kind of concurrency window (window.py) that must still admit the call. Empty if it needs none."""
+    pauses: int = 0
+    """How often the call has paused before a retry. The backoff grows with it."""
+    refusals: int = 0
+    has_other_failure: bool = False
+    """Whether any attempt has failed with something other than a refusal."""
+    must_keep_retrying: bool = False
+    """Whether a node may be lost or the outcome unknown. An exhausted retry budget then does not end the call."""
+    standstills: int = 0
+    """How often the timeout was restarted because the machine had been suspended."""
 
-    may_be_coalesced = False
-    """Whether the call may share a request with concurrent lookups. Only a PageCall may."""
-
-    _window: Window | None = None
-    _deadline = 0.0
-    _rounds = 0  # the pauses so far, which determine the backoff
-    _known_partition: int | None = None
-    _address = ""
-    _refusals = 0
-    """How many attempts were refused as OVERLOADED."""
-    _is_refused = False
-    """Whether the last attempt was refused as OVERLOADED."""
-    _is_held = False
+    was_refused: bool = False
+    """Whether the last attempt was a refusal."""
+    was_held_back: bool = False
     """Whether the client itself refused the last attempt, without sending it."""
-    _has_other_failure = False  # whether an attempt has failed with anything but OVERLOADED
-    _must_keep_retrying = False
-    """Whether a node may be lost or the outcome unknown. The call then retries even without a retry budget."""
-    _needs_budget = False
-    """Whether the last attempt was refused or ran out of time, so that the next may add to an overload."""
-    _kind: type = Message  # the type of the last request
-    _on_response: Callable[[Any, float], Effect[Result]] | None = None
-    _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
-    """The handlers for the request in flight, if they are not `_handle_response` and `_handle_error`."""
-    _shares_calls = True  # whether its request may be coalesced into a Batch
-    _waits_for_node = True  # whether an attempt may outlast its timeout while the node shows signs of working
+    needs_budget: bool = False
+    """Whether the last attempt was refused or ran out of time, so that the next needs a token of the retry budget."""
+
+
+class Call(ABC, Generic[Result]):
+    """What all calls have in common: the deadline, the choice of an endpoint, and the pauses between attempts.
+
+    `start` returns the first effect, and `handle` returns the next one for each event. A call with a `key` prefers the
+    leader of that key's partition. Any other node would forward the request, so a wrong choice only costs a hop.
+    """
+
+    # What kind of call this is. Subclasses override these defaults.
+    lane = ""
+    """The client limits how many calls run at once with a *window* (window.py). The lane names the kind of window that
+    must still admit this call, such as "writes". It is empty if the call needs none, or has been admitted."""
+    may_be_coalesced = False
+    """Whether concurrent lookups may be combined with this one into a single query. Only a PageCall allows that."""
+    _fits_in_batch = True
+    """Whether the request may be sent in one Batch with those of other calls."""
+    _waits_for_node = True
+    """Whether an attempt may outlast its timeout while the node shows signs of working (_async/watchdog.py)."""
+
+    # What is known about the call by the time that it starts.
+    _deadline = 0.0
+    _window: Window | None = None
+    _known_partition: int | None = None
     _other_keys: Sequence[bytes] = ()
     """The keys of a transaction other than its first."""
     _proximity: "Proximity | None" = None
-    """The measured latencies of the replicas. Set only for a stale read."""
-    _chosen_at = 0.0
-    _standstills = 0  # how often the timeout was restarted after the machine had slept
+    """The measured latencies of the replicas. Only a stale read has them."""
+
+    # The request in flight, or else the last one.
+    _address = ""
+    _kind: type = Message  # the type of the request
+    _chosen_at = 0.0  # when a stale read chose its replica
+    _on_response: Callable[[Any, float], Effect[Result]] | None = None
+    _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
+    """The handlers that `_send` was given. Without them, `_handle_response` and `_handle_error` apply."""
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
         self._key = key
         self._timeout_s = timeout_s
         self._attempt_timeout_s = context.config.attempt_timeout_s
-        self._tried: set[str] = set()
+        self._tried: set[str] = set()  # the endpoints that the next attempt avoids
+        self._history = FailureHistory()
+
+    def start(self, now: float) -> Effect[Result]:
+        """Returns the first effect. The deadline is `now` plus the timeout of the call.
+
+        Usually the leader is known and healthy, and the request goes straight to it. `_next_step` would come to the
+        same result, but more slowly.
+        """
+        routing, timeout_s = self._context.routing, self._timeout_s
+        self._deadline = now + timeout_s
+        if routing.mixed_endpoints_error is not None:  # the given endpoints belong to different clusters
+            return Fail(routing.mixed_endpoints_error)
+
+        is_stale_read = self._proximity is not None
+        has_time_for_whole_attempt = timeout_s > self._attempt_timeout_s > ATTEMPT_S_MIN
+        may_be_held_back = self._context.retry_budget.held_until
+        if self._key is None or is_stale_read or may_be_held_back or not has_time_for_whole_attempt:
+            return self._next_step(now)
+        partition = routing.settled_partition(self._key, now)
+        if partition is None:  # the topology is outdated, or the leader is unknown or failing
+            return self._next_step(now)
+        request = self._first_request(partition, now)
+        if request is None:
+            return self._next_step(now)
+
+        if routing.feature_level < UNADAPTED_LEVEL_MIN:
+            _adapt_to_feature_level(request, routing.feature_level)
+        self._address, self._kind = partition.leader or "", type(request)
+        if self._other_keys:
+            self._address = routing.leader_of_most_steps(partition, self._other_keys, now)
+        return self._request_to(self._address, request, self._attempt_timeout_s, timeout_s, self._fits_in_batch)
+
+    def handle(self, event: Event, now: float) -> Effect[Result]:
+        """Returns the next effect, given the event that followed the previous one."""
+        if now > self._deadline:
+            self._restart_timeout_after_standstill(now)
+        if isinstance(event, SleepEnded):
+            return self._after_pause(now)
+        if self._proximity is not None and self._kind is not TopologyRequest:
+            self._record_replica_latency(self._proximity, event, now)
+        on_response, on_error = self._on_response, self._on_error
+        if on_response is not None:  # a reference cycle would keep the request until a garbage collection
+            self._on_response = self._on_error = None
+
+        if isinstance(event, ResponseReceived):
+            self._context.routing.mark_reachable(self._address)
+            budget = self._context.retry_budget
+            budget.answers += 1
+            budget.answered_gets += self._kind is GetRequest
+            return (on_response or self._handle_response)(event.response, now)
+
+        assert isinstance(event, AttemptFailed), "only a call that returns SendAll gets AllEnded"
+        if isinstance(event.error, ClusterMismatch):
+            return self._leave_other_cluster(event.error, now)
+        self._record_failure(event.error, now)
+        return (on_error or self._handle_error)(event.error, now)
+
+    def _request_to(
+        self, address: str, request: Message, timeout_s: float, left_s: float, may_coalesce: bool = False
+    ) -> SendRequest:
+        """Builds the effect for an attempt, given its timeout and the time that is left for the call.
+
+        The client *watches* a node if it can ask whether that node is still working. An attempt there may use all of
+        `left_s`, and fails early only after `timeout_s` of silence. Any other attempt simply ends after `timeout_s`.
+        """
+        routing = self._context.routing
+        metadata = routing.metadata
+        if address not in routing.watched_nodes or not self._waits_for_node:
+            return SendRequest(address, request, timeout_s, metadata, may_coalesce)
+        if self._history.refusals:
+            metadata = (*metadata, (REFUSALS_KEY, str(self._history.refusals)))
+        silence_s = timeout_s if timeout_s < left_s else inf
+        return SendRequest(address, request, min(left_s, ATTEMPT_S_MAX), metadata, may_coalesce, silence_s)
+
+    # What the client reads and sets before `start`.
 
     @property
     def timeout_s(self) -> float:
@@ -271,6 +381,7 @@ class Call(ABC, Generic[Result]):
 
     @property
     def client_failures(self) -> int:
+        """How many attempts of all the client's calls have failed and were repeated, apart from refusals."""
         return self._context.retry_budget.failures
 
     @property
@@ -303,68 +414,10 @@ class Call(ABC, Generic[Result]):
         self._proximity = proximities[kind]
         return self
 
-    def start(self, now: float) -> Effect[Result]:
-        """Returns the first effect. The deadline is `now` plus the timeout of the call."""
-        routing, timeout_s = self._context.routing, self._timeout_s
-        self._deadline = now + timeout_s
-        if routing.mixed_endpoints_error is not None:
-            return Fail(routing.mixed_endpoints_error)
-        # The usual case, in which `_next_step` would come to the same result.
-        if (
-            self._key is not None
-            and self._proximity is None
-            and timeout_s > self._attempt_timeout_s > ATTEMPT_S_MIN
-            and not self._context.retry_budget.held_until
-            and (state := routing.settled_partition(self._key, now)) is not None
-            and (request := self._first_request(state, now)) is not None
-        ):
-            if routing.feature_level < VALUES_LEVEL:
-                fit_edits_to_level(routing.feature_level, request)
-            if routing.feature_level < PYTHON_PATTERNS_LEVEL:
-                fall_back_to_pcre(request)
-            self._address, self._kind = state.leader or "", type(request)
-            if self._other_keys:
-                self._address = routing.leader_of_most_steps(state, self._other_keys, now)
-            return self._request_to(self._address, request, self._attempt_timeout_s, timeout_s, self._shares_calls)
-        return self._next_step(now)
-
-    def handle(self, event: Event, now: float) -> Effect[Result]:
-        """Returns the next effect, given the event that followed the previous one."""
-        if now > self._deadline:
-            self._restart_timeout_after_sleep(now)
-        if isinstance(event, SleepEnded):
-            if self._is_refused and self._is_out_of_budget(now):
-                return self._on_deadline()
-            if self._needs_budget and not self._context.retry_budget.take_retry(now):
-                return self._pause(0, now)
-            return self._next_step(now)
-        if self._proximity is not None and self._kind is not TopologyRequest:
-            has_failed = isinstance(event, AttemptFailed) and not isinstance(event.error, KeyNotFound | InvalidRequest)
-            self._proximity.record(self._address, inf if has_failed else now - self._chosen_at)
-            self._tried.add(self._address)  # also after a refusal, because another replica may be idle
-        on_response, on_error = self._on_response, self._on_error
-        if on_response is not None:  # a reference cycle would keep the request until a garbage collection
-            self._on_response = self._on_error = None
-        if isinstance(event, ResponseReceived):
-            self._context.routing.mark_reachable(self._address)
-            budget = self._context.retry_budget
-            budget.answers += 1
-            budget.answered_gets += self._kind is GetRequest
-            return on_response(event.response, now) if on_response else self._handle_response(event.response, now)
-        assert isinstance(event, AttemptFailed), "only a call that returns SendAll gets AllEnded"
-        if isinstance(event.error, ClusterMismatch):
-            return self._leave_other_cluster(event.error, now)
-        self._record_failure(event.error, now)
-        return (on_error or self._handle_error)(event.error, now)
-
-    def _restart_timeout_after_sleep(self, now: float) -> None:
-        """Restarts the timeout, because the node of a local directory has slept too and had no chance to answer."""
-        if self._context.routing.is_local and standstill_s(self._deadline, now) and self._standstills < STANDSTILLS_MAX:
-            self._standstills += 1
-            self._deadline = now + self._timeout_s
+    # What each kind of call defines.
 
     def _first_request(self, _state: PartitionState, _now: float) -> Message | None:
-        """The request for the leader of the key's partition. None if the first attempt needs further decisions."""
+        """The request that `start` sends straight to the leader, or None if the call must go through `_next_step`."""
         return None
 
     @abstractmethod
@@ -389,7 +442,19 @@ class Call(ABC, Generic[Result]):
 
     @abstractmethod
     def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
-        """Handles a failed request that was sent before the first attempt."""
+        """Handles the failure of a request that only prepares an attempt, such as one for the first topology."""
+
+    def _only_reads(self) -> bool:
+        """Whether an attempt that got no answer is sure to have changed nothing."""
+        return False
+
+    def _partition(self) -> int | None:
+        """The partition of the key. It never changes, so it is computed once, when the partition count is known."""
+        if self._known_partition is None and self._key is not None:
+            self._known_partition = self._context.routing.partition_of(self._key)
+        return self._known_partition
+
+    # The general way to an attempt: fetch the topology, adapt the request, and choose an endpoint.
 
     def _next_step(self, now: float) -> Effect[Result]:
         """Makes the next attempt. Before it, requests the topology if it is outdated.
@@ -398,15 +463,15 @@ class Call(ABC, Generic[Result]):
         """
         routing = self._context.routing
         if self._has_time(now):
-            if routing.claim_topology_refresh(now):
+            if routing.claim_topology_refresh(now):  # only one of the client's calls refreshes it
                 # An outdated topology will do, so the time is kept for the attempt. The first one is indispensable, so
                 # its timeout doubles once all endpoints have failed.
-                first_s = self._context.config.attempt_timeout_s
-                must_wait = self._rounds > 0 and not routing.cluster_id
-                return self._request_topology(now, self._attempt_timeout_s if must_wait else first_s)
-            if not routing.cluster_id:
+                must_wait_longer = self._history.pauses > 0 and not routing.cluster_id
+                timeout_s = self._attempt_timeout_s if must_wait_longer else self._context.config.attempt_timeout_s
+                return self._request_topology(now, timeout_s)
+            if not routing.cluster_id:  # another call is fetching the first topology
                 return Sleep(min(FIRST_CONTACT_PAUSE_S, self._deadline - now))
-            if routing.endpoints_to_check:
+            if routing.endpoints_to_check:  # each given endpoint is asked once which cluster it belongs to
                 return self._request_topology(now, ENDPOINT_CHECK_S_MAX, routing.endpoints_to_check.pop())
         return self._attempt_if_time_left(now)
 
@@ -416,20 +481,37 @@ class Call(ABC, Generic[Result]):
             send.address = self._address = address
         return send
 
+    def _on_topology(self, topology: TopologyResponse, now: float) -> Effect[Result]:
+        try:
+            self._context.routing.update_topology(topology, self._address, now)
+        except ClusterMismatch as error:
+            return self._leave_other_cluster(error, now)
+        return self._next_step(now)
+
+    def _on_topology_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        if not self._context.routing.cluster_id:
+            return self._handle_preparation_error(error, now)
+        # The attempt is made with the old topology: another TopologyRequest could use up the rest of the time.
+        return self._attempt_if_time_left(now)
+
     def _attempt_if_time_left(self, now: float) -> Effect[Result]:
+        """Makes the subclass's `_attempt`, unless the time is up or the cluster's release cannot serve the request.
+
+        While the retry budget is exhausted, a request is *held back* if its endpoint has just refused one of its kind.
+        The call then continues as if the node had refused it.
+        """
+        routing, budget, history = self._context.routing, self._context.retry_budget, self._history
         if not self._has_time(now):
             return self._on_deadline()
-        if self._context.routing.is_first_release and (refusal := refusal_for_first_release(self._whole_request())):
-            return Fail(refusal)
-        if (feature_level := self._context.routing.feature_level) < VALUES_LEVEL:
-            fit_edits_to_level(feature_level, self._whole_request())
-        if feature_level < PYTHON_PATTERNS_LEVEL:
-            fall_back_to_pcre(self._whole_request())
-        effect, budget = self._attempt(now), self._context.retry_budget
-        self._is_held = (
-            bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure
-        ) and budget.is_held(self._kind, self._address, now)
-        if self._is_held:
+        if routing.is_first_release and (unsupported := refusal_for_first_release(self._whole_request())):
+            return Fail(unsupported)
+        if routing.feature_level < UNADAPTED_LEVEL_MIN:
+            _adapt_to_feature_level(self._whole_request(), routing.feature_level)
+        effect = self._attempt(now)
+
+        may_be_held_back = bool(budget.held_until) and isinstance(effect, SendRequest) and not history.has_other_failure
+        history.was_held_back = may_be_held_back and budget.is_held(self._kind, self._address, now)
+        if history.was_held_back:
             message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
             return self.handle(AttemptFailed(error_for(Reason.OVERLOADED, message, {"retry_after_ms": "100"})), now)
         return effect
@@ -445,27 +527,18 @@ class Call(ABC, Generic[Result]):
         on_error: Callable[[RingholdError, float], Effect[Result]],
         fixed_timeout_s: float | None = None,
     ) -> SendRequest:
+        """Chooses an endpoint for the request, and notes which handlers get its response or its error.
+
+        A request with `fixed_timeout_s` ends after that time, even if its node is still working.
+        """
         self._on_response, self._on_error, self._kind = on_response, on_error, type(request)
         partition = self._partition()
         self._address = self._choose_endpoint(partition, now)
-        has_no_failure = not self._tried and not self._has_other_failure
+        has_no_failure = not self._tried and not self._history.has_other_failure
         left_s = self._deadline - now if fixed_timeout_s is None else min(fixed_timeout_s, self._deadline - now)
         timeout_s = min(fixed_timeout_s or self._attempt_timeout_s, left_s)
         may_coalesce = has_no_failure and self._may_coalesce(partition)
         return self._request_to(self._address, request, timeout_s, left_s, may_coalesce)
-
-    def _request_to(
-        self, address: str, request: Message, timeout_s: float, left_s: float, may_coalesce: bool = False
-    ) -> SendRequest:
-        """Builds an attempt that may take `left_s` while its node works, or `timeout_s` if the node is unwatched."""
-        routing = self._context.routing
-        metadata = routing.metadata
-        if address not in routing.watched_nodes or not self._waits_for_node:
-            return SendRequest(address, request, timeout_s, metadata, may_coalesce)
-        if self._refusals:
-            metadata = (*metadata, (REFUSALS_KEY, str(self._refusals)))
-        silence_s = timeout_s if timeout_s < left_s else inf
-        return SendRequest(address, request, min(left_s, ATTEMPT_S_MAX), metadata, may_coalesce, silence_s)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
         routing = self._context.routing
@@ -478,101 +551,13 @@ class Call(ABC, Generic[Result]):
     def _may_coalesce(self, partition: int | None) -> bool:
         """Whether the chosen endpoint can probably answer without asking another node."""
         if self._proximity is not None:
-            return self._shares_calls and self._context.routing.has_replica(partition, self._address)
-        return self._shares_calls and self._context.routing.is_healthy_leader(partition, self._address)
+            return self._fits_in_batch and self._context.routing.has_replica(partition, self._address)
+        return self._fits_in_batch and self._context.routing.is_healthy_leader(partition, self._address)
 
-    def _retry(self, error: RingholdError, now: float) -> Effect[Result]:
-        """Tries the next endpoint at once if the last one was at fault, otherwise pauses first.
-
-        If the attempt ran out of time, the next one may take twice as long: repeated attempts would add to the load of
-        a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
-        """
-        self._log_retry(self._address, error, now)
-        self._is_refused = error.reason == Reason.OVERLOADED
-        has_timed_out = error.reason in UNANSWERED
-        self._needs_budget = self._is_refused or has_timed_out
-        if self._is_refused:
-            return self._pause_after_refusal(error, now)
-        budget = self._context.retry_budget
-        budget.failures += 1
-        self._has_other_failure = True
-        if not (has_timed_out and self._only_reads()):
-            self._must_keep_retrying = True
-        if error.reason in TIMEOUTS:
-            self._attempt_timeout_s *= 2
-            self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
-        if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
-            self._tried.add(self._address)
-        has_untried = self._context.routing.has_untried
-        fails_over = error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX and has_untried(self._tried)
-        if fails_over and (not has_timed_out or budget.take_retry(now)):
-            return self._next_step(now)
-        if not has_untried(self._tried):
-            self._tried.clear()
-        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
-
-    def _log_retry(self, address: str, error: RingholdError, now: float) -> None:
-        method = self._kind.__name__.removesuffix("Request")
-        left_s = max(0.0, self._deadline - now)
-        LOGGER.debug("%s failed at %s with %s; %.2f s left for retries", method, address, error.reason, left_s)
-
-    def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
-        """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
-        budget, retry_after_ms = self._context.retry_budget, number_in(error.details, "retry_after_ms") or 0
-        if self._window is not None:
-            self._window.record_refusal(now)
-        self._refusals += 1
-        if self._refusals == 1:
-            budget.record_refused_call(now, is_get=self._kind is GetRequest)
-        if self._is_out_of_budget(now):
-            if not self._is_held:
-                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
-            return self._on_deadline()
-        self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
-        return self._pause(retry_after_ms, now)
-
-    def _is_out_of_budget(self, now: float) -> bool:
-        return not self._must_keep_retrying and self._context.retry_budget.is_exhausted(now)
-
-    def _only_reads(self) -> bool:
-        return False
-
-    def _pause(self, retry_after_ms: int, now: float) -> Effect[Result]:
-        self._rounds += 1
-        config = self._context.config
-        backoff_s = longest_pause_s(self._rounds, config.backoff_s_min, config.backoff_s_max)
-        pause_s = max(backoff_s * self._context.rng.uniform(0.5, 1.0), retry_after_ms / 1000)
-        return Sleep(pause_s) if self._has_time(now + pause_s) else self._on_deadline()
-
-    def _partition(self) -> int | None:
-        """The partition of the key. It never changes, so it is computed once, when the partition count is known."""
-        if self._known_partition is None and self._key is not None:
-            self._known_partition = self._context.routing.partition_of(self._key)
-        return self._known_partition
-
-    def _on_topology(self, topology: TopologyResponse, now: float) -> Effect[Result]:
-        try:
-            self._context.routing.update_topology(topology, self._address, now)
-        except ClusterMismatch as error:
-            return self._leave_other_cluster(error, now)
-        return self._next_step(now)
-
-    def _on_topology_error(self, error: RingholdError, now: float) -> Effect[Result]:
-        if not self._context.routing.cluster_id:
-            return self._handle_preparation_error(error, now)
-        # The attempt is made with the old topology: another TopologyRequest could use up the rest of the time.
-        return self._attempt_if_time_left(now)
-
-    def _leave_other_cluster(self, error: ClusterMismatch, now: float) -> Effect[Result]:
-        """Tries the next endpoint. Fails if all endpoints, or some of the given ones, belong to another cluster."""
-        routing, error = self._context.routing, error.with_endpoint(self._address)
-        self._tried.add(self._address)
-        routing.mark_foreign(self._address, error, now)
-        if routing.mixed_endpoints_error is None and routing.has_untried(self._tried):
-            return self._next_step(now)
-        return self._handle_error(error, now)
+    # After a failure: record it, then move to another endpoint or pause.
 
     def _record_failure(self, error: RingholdError, now: float) -> None:
+        """Tells the routing what the error says about the endpoint, or else about the partition and its leader."""
         if error.reason in ENDPOINT_FAILURES:
             self._tried.add(self._address)
             self._context.routing.mark_unreachable(self._address, now)
@@ -583,33 +568,123 @@ class Call(ABC, Generic[Result]):
             self._context.routing.observe_log_time(partition, log_time_in(error), now)
         self._context.routing.observe_error(partition, self._address, error, now)
 
+    def _retry(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Continues after an error that is not final: at once if another endpoint may do better, or else after a pause.
 
-class StartedCall(Generic[Result]):
-    """Wraps a call that has already started, so that a runner which calls `start` continues with `effect`."""
+        If the attempt ran out of time, the next one may take twice as long, because repeating short attempts would only
+        add to the load of a slow cluster.
+        """
+        routing, budget, history = self._context.routing, self._context.retry_budget, self._history
+        self._log_retry(self._address, error, now)
+        is_unanswered = error.reason in UNANSWERED
+        history.was_refused = error.reason == Reason.OVERLOADED
+        history.needs_budget = history.was_refused or is_unanswered
+        if history.was_refused:
+            return self._pause_after_refusal(error, now)
 
-    def __init__(self, call: Call[Result], effect: Effect[Result]) -> None:
-        self.handle = call.handle
-        self._effect = effect
+        budget.failures += 1
+        history.has_other_failure = True
+        is_unanswered_read = is_unanswered and self._only_reads()
+        if not is_unanswered_read:
+            history.must_keep_retrying = True
+        if error.reason in TIMEOUTS:
+            self._attempt_timeout_s *= 2
+            self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
+        if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
+            self._tried.add(self._address)
 
-    def start(self, _now: float) -> Effect[Result]:
-        return self._effect
+        should_fail_over = error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX
+        if should_fail_over and routing.has_untried(self._tried) and (not is_unanswered or budget.take_retry(now)):
+            return self._next_step(now)
+        if not routing.has_untried(self._tried):
+            self._tried.clear()  # after the pause, every endpoint gets another chance
+        return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+
+    def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Pauses for at least as long as the overloaded node has asked, or gives up if the retry budget is exhausted.
+
+        The call stays with the leader, because another gateway would only forward it there, at a higher cost. The next
+        attempt gets twice the time, which lets it wait at the node for longer than new calls do.
+        """
+        budget, history = self._context.retry_budget, self._history
+        retry_after_ms = number_in(error.details, "retry_after_ms") or 0
+        if self._window is not None:
+            self._window.record_refusal(now)
+        history.refusals += 1
+        if history.refusals == 1:
+            budget.record_refused_call(now, is_get=self._kind is GetRequest)
+        if self._is_out_of_budget(now):
+            if not history.was_held_back:  # only the node's own refusal holds back further requests
+                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
+            return self._on_deadline()
+        self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
+        return self._pause(retry_after_ms, now)
+
+    def _pause(self, retry_after_ms: int, now: float) -> Effect[Result]:
+        """Sleeps for a random, growing backoff of at least `retry_after_ms`. Ends the call if no time would be left."""
+        self._history.pauses += 1
+        config = self._context.config
+        backoff_s = longest_pause_s(self._history.pauses, config.backoff_s_min, config.backoff_s_max)
+        pause_s = max(backoff_s * self._context.rng.uniform(0.5, 1.0), retry_after_ms / 1000)
+        return Sleep(pause_s) if self._has_time(now + pause_s) else self._on_deadline()
+
+    def _after_pause(self, now: float) -> Effect[Result]:
+        """Makes the next attempt. If that needs a token of the retry budget and there is none, it pauses again."""
+        if self._history.was_refused and self._is_out_of_budget(now):
+            return self._on_deadline()
+        if self._history.needs_budget and not self._context.retry_budget.take_retry(now):
+            return self._pause(0, now)
+        return self._next_step(now)
+
+    def _is_out_of_budget(self, now: float) -> bool:
+        return not self._history.must_keep_retrying and self._context.retry_budget.is_exhausted(now)
+
+    def _log_retry(self, address: str, error: RingholdError, now: float) -> None:
+        method = self._kind.__name__.removesuffix("Request")
+        left_s = max(0.0, self._deadline - now)
+        LOGGER.debug("%s failed at %s with %s; %.2f s left for retries", method, address, error.reason, left_s)
+
+    # Rare cases.
+
+    def _leave_other_cluster(self, error: ClusterMismatch, now: float) -> Effect[Result]:
+        """Tries the next endpoint. Fails if all endpoints, or some of the given ones, belong to another cluster."""
+        routing, error = self._context.routing, error.with_endpoint(self._address)
+        self._tried.add(self._address)
+        routing.mark_foreign(self._address, error, now)
+        if routing.mixed_endpoints_error is None and routing.has_untried(self._tried):
+            return self._next_step(now)
+        return self._handle_error(error, now)
+
+    def _record_replica_latency(self, proximity: "Proximity", event: Event, now: float) -> None:
+        """Records how long the replica took for a stale read. A replica that has failed counts as infinitely slow."""
+        has_failed = isinstance(event, AttemptFailed) and not isinstance(event.error, KeyNotFound | InvalidRequest)
+        proximity.record(self._address, inf if has_failed else now - self._chosen_at)
+        self._tried.add(self._address)  # also after a refusal, because another replica may be idle
+
+    def _restart_timeout_after_standstill(self, now: float) -> None:
+        """Gives a call to a local directory its timeout again if the machine was suspended past the deadline.
+
+        The node runs on the same machine, so it has had no chance to answer.
+        """
+        was_suspended = self._context.routing.is_local and standstill_s(self._deadline, now)
+        if was_suspended and self._history.standstills < STANDSTILLS_MAX:
+            self._history.standstills += 1
+            self._deadline = now + self._timeout_s
 
 
-class OneAttempt:
-    """A call that sends one request without retries. Its result is the following event, even if that is a failure."""
-
-    def __init__(self, send: SendRequest) -> None:
-        self._send = send
-
-    def start(self, _now: float) -> Effect[Event]:
-        return self._send
-
-    def handle(self, event: Event, _now: float) -> Effect[Event]:
-        return Finish(event)
+def _adapt_to_feature_level(request: Message, feature_level: int) -> None:
+    """Rewrites a request in place, so that a cluster which still runs an earlier release understands it."""
+    if feature_level < VALUES_LEVEL:
+        fit_edits_to_level(feature_level, request)
+    if feature_level < PYTHON_PATTERNS_LEVEL:
+        fall_back_to_pcre(request)
 
 
 class ReadCall(Call[Result]):
-    """A repeatable call that returns `parse(response)`. One that involves many nodes sets `attempt_timeout_s`."""
+    """A call that is safe to repeat, such as a Get. It sends `request`, and its result is `parse(response)`.
+
+    A request that involves many nodes passes a longer `attempt_timeout_s` than the configured one.
+    """
 
     def __init__(
         self,
@@ -642,7 +717,7 @@ class ReadCall(Call[Result]):
         return self._send(self._request, now, self._handle_response, self._handle_error)
 
     def _next_step(self, now: float) -> Effect[Result]:
-        if isinstance(self._request, TopologyRequest):
+        if isinstance(self._request, TopologyRequest):  # it needs no other topology first
             return self._attempt_if_time_left(now)
         return super()._next_step(now)
 
@@ -670,52 +745,15 @@ class ReadCall(Call[Result]):
         return Fail(self._retries.deadline_error())
 
 
-class AnyReleaseCall(ReadCall[Result]):
-    """A read that any node can answer for the cluster. During an upgrade it looks for one that knows the method."""
-
-    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
-        if error.reason == Reason.UNIMPLEMENTED:
-            self._tried.add(self._address)
-            if self._context.routing.has_untried(self._tried):
-                return self._next_step(now)
-        return super()._handle_error(error, now)
-
-
-class ResolveCall(ReadCall[Result]):
-    """Determines the outcome of a mutation. Resolve is idempotent, so it is retried like a read."""
-
-    def _on_deadline(self) -> Effect[Result]:
-        last = self._retries.deadline_error()
-        message = f"the outcome is still unknown, resolve it again later: {last.message}"
-        return Fail(error_for(last.reason, message, last.details))
-
-
-class SegmentCall(ReadCall[Result]):
-    """A page of a scan of a segment. It prefers the leader of the segment's first partition."""
-
-    _shares_calls = False
-
-    def _partition(self) -> int | None:
-        assert isinstance(self._request, ScanRequest)
-        segment, partitions = self._request.segment, self._context.routing.partition_count
-        return segment.number * partitions // segment.total if partitions else None
-
-
-class BackupCall(ReadCall[Result]):
-    """A page for a backup, or a restored batch. It prefers the leader of the partition, or of the first record."""
-
-    _shares_calls = False
-
-    def _partition(self) -> int | None:
-        request = self._request
-        if isinstance(request, RestoreRecordsRequest):
-            return self._context.routing.partition_of(request.records[0].key) if request.records else None
-        assert isinstance(request, ReadInstantRequest | ReadJournalRequest)
-        return request.partition
-
-
 class MutationCall(Call[Result]):
-    """A mutation or a transaction. It obtains an anchor, then sends the same request until its outcome is known."""
+    """A mutation, such as a Set, or a transaction. It sends the same request until its outcome is known.
+
+    The request ID lets the partition recognize a retry, but the partition remembers IDs only for a limited time. So the
+    request also carries an *anchor*: a reading of the partition's clock, its *log time*, from before the first attempt.
+    The partition rejects a request whose anchor is so old that it may have forgotten the ID (P3).
+
+    Responses report the log time, so the client usually has a recent one. Otherwise `_attempt` asks for it first.
+    """
 
     def __init__(
         self,
@@ -744,13 +782,19 @@ class MutationCall(Call[Result]):
     def _first_request(self, state: PartitionState, now: float) -> Message | None:
         retries, request = self._retries, self._request
         if retries.anchor is None:
-            if retries.is_named or now - state.observed_at > self._context.config.anchor_age_s_max:
+            is_log_time_outdated = now - state.observed_at > self._context.config.anchor_age_s_max
+            if retries.is_named or is_log_time_outdated:
                 return None
             retries.anchor = state.log_time_ms
         request.request_id, request.anchor = retries.request_id, retries.anchor
         return request
 
     def _attempt(self, now: float) -> Effect[Result]:
+        """Sends the mutation, or first a request for its anchor.
+
+        If the application has chosen the request ID, an earlier call may have used it, so the partition is asked which
+        anchor to use. Any other mutation takes the log time that the client knows, or reads its key to learn it.
+        """
         if self._retries.must_ask_for_anchor(self._context.routing.feature_level):
             question = deepcopy(self._request)  # it needs the same permissions, and reaches the same partition
             question.request_id = self._retries.request_id
@@ -771,6 +815,7 @@ class MutationCall(Call[Result]):
         return self._next_step(now)
 
     def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        """Takes the anchor from an error that carries one. Any other error is retried like that of a read."""
         if isinstance(error, KeyNotFound):
             self._retries.set_anchor(log_time_in(error))
             return self._next_step(now)
@@ -796,10 +841,57 @@ class MutationCall(Call[Result]):
         return Fail(self._retries.deadline_error())
 
 
+# Variants of reads and mutations.
+
+
+class AnyReleaseCall(ReadCall[Result]):
+    """A read that any node can answer for the cluster. During an upgrade it looks for one that knows the method."""
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
+        if error.reason == Reason.UNIMPLEMENTED:
+            self._tried.add(self._address)
+            if self._context.routing.has_untried(self._tried):
+                return self._next_step(now)
+        return super()._handle_error(error, now)
+
+
+class ResolveCall(ReadCall[Result]):
+    """Determines the outcome of a mutation. Resolve is idempotent, so it is retried like a read."""
+
+    def _on_deadline(self) -> Effect[Result]:
+        last = self._retries.deadline_error()
+        message = f"the outcome is still unknown, resolve it again later: {last.message}"
+        return Fail(error_for(last.reason, message, last.details))
+
+
+class SegmentCall(ReadCall[Result]):
+    """A page of a scan of a segment. It prefers the leader of the segment's first partition."""
+
+    _fits_in_batch = False
+
+    def _partition(self) -> int | None:
+        assert isinstance(self._request, ScanRequest)
+        segment, partitions = self._request.segment, self._context.routing.partition_count
+        return segment.number * partitions // segment.total if partitions else None
+
+
+class BackupCall(ReadCall[Result]):
+    """A page for a backup, or a restored batch. It prefers the leader of the partition, or of the first record."""
+
+    _fits_in_batch = False
+
+    def _partition(self) -> int | None:
+        request = self._request
+        if isinstance(request, RestoreRecordsRequest):
+            return self._context.routing.partition_of(request.records[0].key) if request.records else None
+        assert isinstance(request, ReadInstantRequest | ReadJournalRequest)
+        return request.partition
+
+
 class PreviousRecordCall(MutationCall[Result]):
     """A mutation that returns the record before or after it, which a Batch does not."""
 
-    _shares_calls = False
+    _fits_in_batch = False
 
 
 class FirstMatchCall(PreviousRecordCall[Result]):
@@ -808,3 +900,30 @@ class FirstMatchCall(PreviousRecordCall[Result]):
     def start(self, now: float) -> Effect[Result]:
         self._attempt_timeout_s = self._context.config.bulk_attempt_timeout_s
         return super().start(now)
+
+
+# Objects that the client runs like calls, but that make no decisions.
+
+
+class StartedCall(Generic[Result]):
+    """Wraps a call that has already started, so that a runner which calls `start` continues with `effect`."""
+
+    def __init__(self, call: Call[Result], effect: Effect[Result]) -> None:
+        self.handle = call.handle
+        self._effect = effect
+
+    def start(self, _now: float) -> Effect[Result]:
+        return self._effect
+
+
+class OneAttempt:
+    """A call that sends one request without retries. Its result is the following event, even if that is a failure."""
+
+    def __init__(self, send: SendRequest) -> None:
+        self._send = send
+
+    def start(self, _now: float) -> Effect[Event]:
+        return self._send
+
+    def handle(self, event: Event, _now: float) -> Effect[Event]:
+        return Finish(event)

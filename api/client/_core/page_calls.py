@@ -94,7 +94,7 @@ class DirectedPageCall(ReadCall[Result]):
     """Fetches a page from the leader of the partition of `key`."""
 
     lane = "lookups"
-    _shares_calls = False
+    _fits_in_batch = False
 
     def __init__(
         self, *, context: CallContext, key: bytes, timeout_s: float, request: Message, accept: Callable[..., Result]
@@ -159,7 +159,7 @@ class PageCall(ReadCall[Result]):
         return call if self._proximity is None else call.at_nearest_replica()
 
     def start(self, now: float) -> Effect[Result]:
-        context, offer = self._context, self._context.share_offer
+        context, offer = self._context, self._context.partial_results_offer
         is_made = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
         needs_gateway = self._query.count_only and _may_scan_values(self._query)
         is_wanted = is_made and now >= offer.paused_until and not needs_gateway
@@ -211,7 +211,7 @@ class PageCall(ReadCall[Result]):
         if reasons == {Reason.OVERLOADED}:
             self._leaders = list(errors)
             self._share_timeout_s *= 2
-            if self._refusals + 1 == REFUSALS_MAX:
+            if self._history.refusals + 1 == REFUSALS_MAX:
                 self._leaders = ()
                 self._tried.update(errors)
             return self._handle_error(errors[self._address], now)
@@ -219,8 +219,10 @@ class PageCall(ReadCall[Result]):
             self._log_retry(leader, error, now)
         budget = self._context.retry_budget
         budget.failures += 1
-        self._is_refused, self._needs_budget = False, not reasons.isdisjoint(UNANSWERED)
-        return self._pause(0, now) if self._needs_budget and not budget.take_retry(now) else self._next_step(now)
+        self._history.was_refused, self._history.needs_budget = False, not reasons.isdisjoint(UNANSWERED)
+        return (
+            self._pause(0, now) if self._history.needs_budget and not budget.take_retry(now) else self._next_step(now)
+        )
 
     def _record_failed_share(self, leader: str, error: RingholdError, now: float) -> None:
         if isinstance(error, ClusterMismatch):
@@ -232,10 +234,13 @@ class PageCall(ReadCall[Result]):
             Reason.OVERLOADED,
             Reason.TIMED_OUT,
         ):
-            self._context.share_offer.paused_until = now + PAUSE_S
+            self._context.partial_results_offer.paused_until = now + PAUSE_S
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
-        offer, is_made = self._context.share_offer, response.offers_shares and self._context.config.ask_leaders
+        offer, is_made = (
+            self._context.partial_results_offer,
+            response.offers_shares and self._context.config.ask_leaders,
+        )
         if type(self._query) is QueryRequest:
             offer.is_made_for_criteria = is_made
         else:

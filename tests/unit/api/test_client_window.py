@@ -44,7 +44,7 @@ class Querier:
 
     def __init__(self, nodes):
         self.nodes, self.core, self.traffic = nodes, core_with_topology(), ClientWindows(now)
-        self.core._context.share_offer.is_made = True
+        self.core._context.partial_results_offer.is_made = True
 
     async def query(self):
         await run_in_flow(self.traffic, page_of(self.core), self._run)
