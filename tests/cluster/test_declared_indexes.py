@@ -94,8 +94,10 @@ async def test_a_view_of_the_asynchronous_client_has_only_its_own_indexes(shared
 @pytest.mark.parametrize("direct", [True, False])
 async def test_both_clients_merge_the_shares_of_the_leaders(shared_three, monkeypatch, direct):
     """They get the results of a gateway, over both kinds of connection, and no derived entry."""
-    merged, merge = [], page_calls.merge_shares
-    monkeypatch.setattr(page_calls, "merge_shares", lambda *shares: merged.append(page := merge(*shares)) or page)
+    merged, merge = [], page_calls.merge_partial_results
+    monkeypatch.setattr(
+        page_calls, "merge_partial_results", lambda *shares: merged.append(page := merge(*shares)) or page
+    )
     endpoints, config = [node.grpc for node in shared_three], ClientConfig(direct=direct)
     with Client(endpoints, timeout=30, config=ClientConfig(ask_leaders=False)) as plain:
         plain.create_index("shares", prefix="shares/", fields=["a", "n"])

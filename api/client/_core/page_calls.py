@@ -1,19 +1,24 @@
-"""Fetches a page of a query, a scan or a count: from one leader, from all leaders at once, or through a gateway.
+"""Fetches one page of a query, a scan or a count. These are calls in the sense of calls.py, so they do no I/O.
 
-A query for one hash tag or one unique value goes straight to its leader, as a Get does. Any node can answer any query,
-so a wrong choice costs a hop and never gives a wrong result.
+Matches can be in any partition. A gateway therefore asks every leader for a *partial result*, the first matches of the
+partitions that it leads, and merges these into a page. The protocol calls a partial result a `share`. `PageCall` sends
+a client's first query to a gateway. If the response *offers* it, later calls save that hop: they ask all leaders at
+once and merge by themselves. They do so only if the partial results cover each partition exactly once (P4, P5). A busy
+leader is asked again. After any other surprise the call falls back to a gateway, which knows how to wait for a leader.
 
-Otherwise each leader sends a partial result (a `share` in the protocol): the first matches of the partitions that it
-leads, and their numbers. The client merges these only if they cover each partition exactly once (P4, P5). It asks a
-busy leader again. After any other surprise it asks a gateway, which knows how to wait for a leader. See
-docs/internals/query-execution.md.
+Some queries need only one leader, and `DirectedPageCall` sends them straight to it, like a Get. One kind is limited to
+a hash tag, whose keys are all in one partition. The other looks up a value in a unique index. Each such value has a
+*claim*, a row that names its record, and the client can compute the claim's partition from the value. Any node can
+answer any query, so a wrong guess costs a hop and never gives a wrong result. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Hashable, Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
+from msgspec import Struct
 
 from ....ring.topology import group_of_partition
 from ..._internal.filters.conditions import And, Compare, OneOf, Or
@@ -56,7 +61,6 @@ AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
 CLAIMED_INDEXES_MAX = 1_024
 """The size at which a cache of indexes with claims is cleared. That costs each of them one slower lookup."""
 
-
 LEADERS_MAX = 16
 """With more leaders the client asks a gateway, which has connections to all of them anyway."""
 
@@ -67,15 +71,28 @@ REFUSALS_MAX = 3
 """The refusals by leaders after which a gateway is asked: a node that refuses clients may still serve its peers."""
 
 SORT_ID_BYTES = 16
+"""The size of the random ID that marks all attempts for one sorted page as the same sort."""
 
 MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
 
 
+class Route(Enum):
+    """Whom the next attempt of a PageCall asks."""
+
+    GATEWAY = auto()
+    """One node, which asks the leaders and returns the whole page."""
+    LEADERS = auto()
+    """Each leader whose partial result is still missing."""
+
+
 def page_call(
     context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
 ) -> Call[Result]:
-    """The call that fetches a page from as few nodes as it needs."""
+    """Creates the call that fetches a page from as few nodes as it needs.
+
+    `accept` converts the response to the call's result. If the client has merged the page, it also gets the matches.
+    """
     request.stored_format = STORED_FORMAT
     if isinstance(request, QueryRequest) and request.order_by:
         request.sort_id = context.rng.randbytes(SORT_ID_BYTES)
@@ -88,6 +105,180 @@ def page_call(
     else:
         call = PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
     return call.at_nearest_replica() if request.consistency == kv_pb2.CONSISTENCY_STALE else call
+
+
+class PageCall(ReadCall[Result]):
+    """Fetches a page whose matches can be in any partition, from all leaders or through a gateway.
+
+    `start` chooses the route. Through a gateway, this is an ordinary ReadCall. Otherwise `_ask_leaders` sends the
+    requests, and `handle` collects and merges the partial results. A call may change from the leaders to a gateway, but
+    never back.
+    """
+
+    lane = "queries"
+    _is_small = False  # whether recent lookups of this shape had small responses
+
+    def __init__(
+        self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
+    ) -> None:
+        attempt_timeout_s = context.config.bulk_attempt_timeout_s
+        super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
+        self._query = request
+        self.result_of = self._accept = accept
+        self._route = Route.GATEWAY
+        self._leaders_to_ask: Sequence[str] = ()
+        self._partial_results: list[Any] = []
+        self._leader_timeout_s = context.config.attempt_timeout_s
+        self.may_be_coalesced = context.config.coalesce
+
+    def start(self, now: float) -> Effect[Result]:
+        """Chooses the leaders if a gateway has offered that, and the query and the cluster allow it."""
+        routing, offer = self._context.routing, self._context.partial_results_offer
+        is_offered = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
+        is_paused = now < offer.paused_until
+        needs_gateway = self._query.count_only and _may_scan_values(self._query)
+        if is_offered and not is_paused and not needs_gateway and has_shares(self._query):
+            leaders = routing.settled_leaders(now)  # empty unless all are known and healthy
+            if 1 < len(leaders) <= LEADERS_MAX:
+                self._route, self._leaders_to_ask = Route.LEADERS, leaders
+        return super().start(now)  # on either route, it adapts the request to earlier nodes and calls `_attempt`
+
+    def _attempt(self, now: float) -> Effect[Result]:
+        if self._route is Route.LEADERS:
+            return self._ask_leaders(now)
+        return super()._attempt(now)
+
+    def _ask_leaders(self, now: float) -> Effect[Result]:
+        request: Any = copy_message(self._query)
+        request.shares = len(self._leaders_to_ask) + len(self._partial_results)  # the number of all leaders
+        self._kind = type(request)
+        left_s = self._deadline - now
+        timeout_s = min(self._leader_timeout_s, left_s / 3)  # the rest is for a gateway
+        return SendAll([self._request_to(leader, request, timeout_s, left_s) for leader in self._leaders_to_ask])
+
+    def handle(self, event: Event, now: float) -> Effect[Result]:
+        """Collects and merges the answers of the leaders. Any other event is handled as in every call."""
+        if not isinstance(event, AllEnded):
+            return super().handle(event, now)
+        errors = self._collect(event, now)
+        if errors:
+            are_only_busy = all(each.reason == Reason.OVERLOADED for each in errors.values())
+            return self._retry_busy_leaders(errors, now) if are_only_busy else self._fall_back_to_gateway(errors, now)
+        self._context.retry_budget.answers += 1
+        page = self._merge()
+        if page is None:
+            self._route = Route.GATEWAY
+            return self._next_step(now)
+        return Finish(self._accept(*page))
+
+    def _collect(self, answers: AllEnded, now: float) -> dict[str, RingholdError]:
+        """Keeps the partial results that have arrived, and returns the errors of the other leaders, by address."""
+        routing = self._context.routing
+        errors: dict[str, RingholdError] = {}
+        for leader, answer in zip(self._leaders_to_ask, answers.events, strict=True):
+            if isinstance(answer, ResponseReceived):
+                routing.mark_reachable(leader)
+                self._partial_results.append(answer.response)
+            else:
+                assert isinstance(answer, AttemptFailed), "a request ends with a response or an error"
+                errors[leader] = answer.error
+                self._record_failed_leader(leader, answer.error, now)
+        return errors
+
+    def _merge(self) -> MergedPage | None:
+        """Merges the partial results of all leaders. Returns None if they do not add up to a complete page."""
+        routing, results = self._context.routing, self._partial_results
+        if not has_each_partition_once(results, routing.partition_count):
+            is_lookup_through_claim = not any(each.share.partitions for each in results)
+            if not is_lookup_through_claim:
+                routing.observe_moved_leader()
+            return None
+        page = merge_partial_results(self._query, results)
+        if page is not None:
+            response, _matches = page
+            routing.observe_epoch(response.topology_epoch)
+            observe_claims(self._context, self._query, results[0])
+        return page
+
+    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        """Finishes with the page of a gateway, and notes whether later calls may ask the leaders."""
+        offer = self._context.partial_results_offer
+        is_offered = response.offers_shares and self._context.config.ask_leaders
+        if type(self._query) is QueryRequest:
+            offer.is_made_for_criteria = is_offered
+        else:
+            offer.is_made = is_offered
+        observe_claims(self._context, self._query, response)
+        return super()._handle_response(response, now)
+
+    # When a leader fails.
+
+    def _record_failed_leader(self, leader: str, error: RingholdError, now: float) -> None:
+        """Tells the routing about the failure. If the leader may be lost, all pages go to gateways for a while."""
+        if isinstance(error, ClusterMismatch):
+            self._context.routing.mark_foreign(leader, error.with_endpoint(leader), now)
+            return
+        self._address = leader
+        self._record_failure(error, now)
+        is_only_slow = error.reason in (Reason.OVERLOADED, Reason.TIMED_OUT)
+        if isinstance(error, (*TRANSIENT_ERRORS, InDoubt)) and not is_only_slow:
+            self._context.partial_results_offer.paused_until = now + PAUSE_S
+
+    def _retry_busy_leaders(self, errors: dict[str, RingholdError], now: float) -> Effect[Result]:
+        """Pauses, and then asks only the overloaded leaders again. The partial results of the others stay valid.
+
+        After `REFUSALS_MAX` refusals it asks a gateway instead, if possible one that has not refused.
+        """
+        self._leaders_to_ask = list(errors)
+        self._leader_timeout_s *= 2
+        is_last_refusal = self._history.refusals + 1 == REFUSALS_MAX  # `_handle_error` has yet to count this one
+        if is_last_refusal:
+            self._route = Route.GATEWAY
+            self._tried.update(errors)
+        return self._handle_error(errors[self._address], now)  # `_address` is the last leader that failed
+
+    def _fall_back_to_gateway(self, errors: dict[str, RingholdError], now: float) -> Effect[Result]:
+        """Asks a gateway for the whole page. If a leader ran out of time, that needs a token of the retry budget."""
+        self._route = Route.GATEWAY
+        for leader, error in errors.items():
+            self._log_retry(leader, error, now)
+        budget, history = self._context.retry_budget, self._history
+        budget.failures += 1
+        history.was_refused = False
+        history.needs_budget = any(each.reason in UNANSWERED for each in errors.values())
+        if history.needs_budget and not budget.take_retry(now):
+            return self._pause(0, now)
+        return self._next_step(now)
+
+    # Before it starts, a call waits for its window, and may be coalesced with concurrent lookups (coalescing.py).
+
+    @property
+    def window_key(self) -> str:
+        """Selects the window, so that cheap pages don't wait behind expensive ones. Counts wait with aggregates."""
+        if self._is_small:
+            return "small equalities"
+        return "" if self._query.count_only else "pages"
+
+    def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
+        """Returns the query as a lookup that can be coalesced with others, or None if it is not an equality.
+
+        `shapes` records, for each kind of lookup, whether its responses are small enough to coalesce. If this call is
+        sent alone after all, its response updates that record.
+        """
+        if (lookup := lookup_of(self._query, self._timeout_s)) is not None:
+            observe_response = partial(observe, shapes, lookup)
+            self._accept = self._parse = partial(_observe_and_accept, observe_response, self._accept)
+            shape = shapes.get(lookup.shape)
+            self._is_small = shape is not None and not shape.suspended_for
+        return lookup
+
+    def for_group(self, group: LookupGroup, lookups: Sequence[CoalescedLookup]) -> Call[None]:
+        """Creates the call that answers a group of coalesced lookups with one query, on either route."""
+        request = coalesced_request(lookups, NODE_LIMITS.page_items_max)
+        accept = partial(_observe_and_accept, group.accept, lambda *_: None)
+        call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
+        call._is_small = True
+        return call if self._proximity is None else call.at_nearest_replica()
 
 
 class DirectedPageCall(ReadCall[Result]):
@@ -104,6 +295,7 @@ class DirectedPageCall(ReadCall[Result]):
         self._query = request
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
+        """A page has no header as a Get's response does, so this builds one to tell the routing who has answered."""
         header = kv_pb2.Header()  # faster than with keywords
         header.partition = self._partition() or 0
         header.topology_epoch = response.topology_epoch
@@ -112,141 +304,6 @@ class DirectedPageCall(ReadCall[Result]):
         self._context.routing.observe_header(header, self._address, now)
         observe_claims(self._context, self._query, response)
         return Finish(self._parse(response))
-
-
-class PageCall(ReadCall[Result]):
-    """Fetches a page from all leaders or a gateway. `accept` converts the response, and the matches if merged here.
-
-    Calls ask the leaders only if a gateway's last response has *offered* that, and no leader has failed recently.
-    """
-
-    lane = "queries"
-    _is_small = False  # whether recent lookups of this shape had small responses
-
-    def __init__(
-        self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
-    ) -> None:
-        attempt_timeout_s = context.config.bulk_attempt_timeout_s
-        super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
-        self._query = request
-        self.result_of = self._accept = accept
-        self._leaders: Sequence[str] = ()
-        """The leaders whose partial results are missing. Empty if a gateway is to be asked."""
-        self._shares: list[Any] = []
-        self._share_timeout_s = context.config.attempt_timeout_s
-        self.may_be_coalesced = context.config.coalesce
-
-    @property
-    def window_key(self) -> str:
-        """Selects the window, so that cheap pages don't wait behind expensive ones. Counts wait with aggregates."""
-        if self._is_small:
-            return "small equalities"
-        return "" if self._query.count_only else "pages"
-
-    def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
-        """The query as a lookup to coalesce, or None if it is no equality. If sent alone, it updates `shapes`."""
-        if (lookup := lookup_of(self._query, self._timeout_s)) is not None:
-            self._accept = self._parse = partial(_observe_and_accept, partial(observe, shapes, lookup), self._accept)
-            self._is_small = (shape := shapes.get(lookup.shape)) is not None and not shape.suspended_for
-        return lookup
-
-    def for_group(self, group: LookupGroup, lookups: Sequence[CoalescedLookup]) -> Call[None]:
-        """Creates the call that looks up all members at once. Like any page, it asks the leaders or a gateway."""
-        request = coalesced_request(lookups, NODE_LIMITS.page_items_max)
-        accept = partial(_observe_and_accept, group.accept, lambda *_: None)
-        call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
-        call._is_small = True
-        return call if self._proximity is None else call.at_nearest_replica()
-
-    def start(self, now: float) -> Effect[Result]:
-        context, offer = self._context, self._context.partial_results_offer
-        is_made = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
-        needs_gateway = self._query.count_only and _may_scan_values(self._query)
-        is_wanted = is_made and now >= offer.paused_until and not needs_gateway
-        leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
-        if 1 < len(leaders) <= LEADERS_MAX:
-            self._leaders = leaders
-        return super().start(now)  # on either route, it adapts the request to earlier nodes before `_attempt`
-
-    def _ask_leaders(self, now: float) -> Effect[Result]:
-        request: Any = copy_message(self._query)
-        request.shares = len(self._leaders) + len(self._shares)
-        self._kind = type(request)
-        left_s = self._deadline - now
-        timeout_s = min(self._share_timeout_s, left_s / 3)  # the rest is for a gateway
-        return SendAll([self._request_to(leader, request, timeout_s, left_s) for leader in self._leaders])
-
-    def _attempt(self, now: float) -> Effect[Result]:
-        return self._ask_leaders(now) if self._leaders else super()._attempt(now)
-
-    def handle(self, event: Event, now: float) -> Effect[Result]:
-        if not isinstance(event, AllEnded):
-            return super().handle(event, now)
-        routing, shares = self._context.routing, self._shares
-        errors: dict[str, RingholdError] = {}
-        for leader, ended in zip(self._leaders, event.events, strict=True):
-            if isinstance(ended, ResponseReceived):
-                routing.mark_reachable(leader)
-                shares.append(ended.response)
-            else:
-                assert isinstance(ended, AttemptFailed), "a request ends with a response or an error"
-                errors[leader] = ended.error
-                self._record_failed_share(leader, ended.error, now)
-        self._leaders = ()
-        if errors:
-            return self._after_failed_shares(errors, now)
-        self._context.retry_budget.answers += 1
-        if not has_each_partition_once(shares, routing.partition_count):
-            if any(each.share.partitions for each in shares):  # otherwise the query is a lookup through a claim
-                routing.observe_moved_leader()
-        elif (merged := merge_shares(self._query, shares)) is not None:
-            routing.observe_epoch(merged[0].topology_epoch)
-            observe_claims(self._context, self._query, shares[0])
-            return Finish(self._accept(*merged))
-        return self._next_step(now)
-
-    def _after_failed_shares(self, errors: dict[str, RingholdError], now: float) -> Effect[Result]:
-        """Retries only the busy leaders, or else asks a gateway. Earlier results of this call stay valid."""
-        reasons = {each.reason for each in errors.values()}
-        if reasons == {Reason.OVERLOADED}:
-            self._leaders = list(errors)
-            self._share_timeout_s *= 2
-            if self._history.refusals + 1 == REFUSALS_MAX:
-                self._leaders = ()
-                self._tried.update(errors)
-            return self._handle_error(errors[self._address], now)
-        for leader, error in errors.items():
-            self._log_retry(leader, error, now)
-        budget = self._context.retry_budget
-        budget.failures += 1
-        self._history.was_refused, self._history.needs_budget = False, not reasons.isdisjoint(UNANSWERED)
-        return (
-            self._pause(0, now) if self._history.needs_budget and not budget.take_retry(now) else self._next_step(now)
-        )
-
-    def _record_failed_share(self, leader: str, error: RingholdError, now: float) -> None:
-        if isinstance(error, ClusterMismatch):
-            self._context.routing.mark_foreign(leader, error.with_endpoint(leader), now)
-            return
-        self._address = leader
-        self._record_failure(error, now)
-        if isinstance(error, (*TRANSIENT_ERRORS, InDoubt)) and error.reason not in (
-            Reason.OVERLOADED,
-            Reason.TIMED_OUT,
-        ):
-            self._context.partial_results_offer.paused_until = now + PAUSE_S
-
-    def _handle_response(self, response: Any, now: float) -> Effect[Result]:
-        offer, is_made = (
-            self._context.partial_results_offer,
-            response.offers_shares and self._context.config.ask_leaders,
-        )
-        if type(self._query) is QueryRequest:
-            offer.is_made_for_criteria = is_made
-        else:
-            offer.is_made = is_made
-        observe_claims(self._context, self._query, response)
-        return super()._handle_response(response, now)
 
 
 def _may_scan_values(request: AnyPageRequest) -> bool:
@@ -262,29 +319,37 @@ def _observe_and_accept(
     response: Any,
     matches: Sequence[Match] | None = None,
 ) -> Result:
+    """Shows a page to `observer`, and then converts it with `accept`. A gateway's page comes without `matches`."""
     if matches is None and response.HasField("stored"):
         matches = matches_in(response.stored)
     observer(response, matches or ())
     return accept(response, matches)
 
 
-def has_each_partition_once(shares: Sequence[PageResponse], partitions: int) -> bool:
+# Merging partial results. Each is a response whose `share` field says which partitions it covers.
+
+
+def has_each_partition_once(results: Sequence[PageResponse], partitions: int) -> bool:
+    """Whether the partial results cover the whole ring. A change of leader can leave out a partition or repeat it."""
     named: list[int] = []
-    for each in shares:
+    for each in results:
         named += each.share.partitions[:]  # a slice is twice as fast as the iterator of protobuf
     named.sort()
     return named == list(range(partitions))
 
 
-def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | None:
-    """Merges partial results into a page. None if one is invalid, or the leaders understood the query differently."""
-    first = shares[0]
+def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> MergedPage | None:
+    """Merges partial results into the page that a gateway would have returned.
+
+    Returns None if one of them is invalid, or if the leaders understood the query differently.
+    """
+    first = results[0]
     checksum = first.share.query_checksum  # it covers the ids of declared indexes
     is_of_index = isinstance(first, kv_pb2.GetByIndexResponse)
     answers: list[NodeMatches] = []
     page_sizes: list[int] = []
     epoch = examined = 0
-    for each in shares:
+    for each in results:
         share, stored = each.share, each.stored  # each access to a message makes an object
         if share.query_checksum != checksum or stored.format != STORED_FORMAT:
             return None
@@ -296,13 +361,14 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
     response.topology_epoch = epoch
     response.examined = examined
     if not isinstance(first, kv_pb2.ScanResponse):  # all have read the same index, but 0.3.0 makes no offer
-        response.join_offer = max([each.join_offer for each in shares])
+        response.join_offer = max([each.join_offer for each in results])
     if is_of_index:
         response.is_compound = first.is_compound
+
     if isinstance(query, QueryRequest):
-        return _merge_query_results(query, shares, answers, min(page_sizes), response)
+        return _merge_query_results(query, results, answers, min(page_sizes), response)
     if query.count_only:
-        response.count, position = sum_counts([each.share for each in shares])
+        response.count, position = sum_counts([each.share for each in results])
         response.next_page_token = page_token.encode(position, checksum) if position else b""
         return response, ()
     try:
@@ -315,17 +381,20 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
 
 
 def _merge_query_results(
-    query: QueryRequest, shares: Sequence[Any], answers: Sequence[NodeMatches], bytes_max: int, response: Any
+    query: QueryRequest, results: Sequence[Any], answers: Sequence[NodeMatches], bytes_max: int, response: Any
 ) -> MergedPage | None:
-    """Merges the partial results of a `query`. None if the leaders chose different indexes, as during a build."""
-    first = shares[0].share
-    choice, *others = {choice_in(each.share) for each in shares}
-    if others:
+    """Completes `response` for a Query, whose page token holds the chosen index and the *edge* where the page ended.
+
+    Returns None if a partial result is invalid, or if the leaders chose different indexes, as they may during a build.
+    """
+    first = results[0].share
+    choice, *other_choices = {choice_in(each.share) for each in results}  # the index that was read; empty for a scan
+    if other_choices:
         return None
-    response.first_page_token = shares[0].first_page_token
+    response.first_page_token = results[0].first_page_token
     matches: Sequence[Match] = ()
     if query.count_only:
-        response.count, position = sum_counts([each.share for each in shares])
+        response.count, position = sum_counts([each.share for each in results])
         edge = position and page_token.encode(position, first.count_checksum)
     else:
         descending = is_descending(query)
@@ -341,24 +410,41 @@ def _merge_query_results(
     return response, matches
 
 
-def sum_counts(shares: Sequence[kv_pb2.PageShare]) -> tuple[int, bytes]:
-    """The sum up to the first partition that was not counted completely, and the position in it, if there is one."""
-    counts: dict[int, tuple[int, bytes]] = {}  # by partition: the count, and where it stopped if it is incomplete
-    for each in shares:
-        for place, (partition, count) in enumerate(zip(each.partitions, each.counts, strict=False), 1):
-            counts[partition] = count, each.read_until if place == len(each.counts) else b""
+class PartitionCount(Struct):
+    matches: int
+    stopped_at: bytes
+    """Where the leader stopped counting. It is empty if the leader reached the end of the partition."""
+
+
+def sum_counts(results: Sequence[kv_pb2.PageShare]) -> tuple[int, bytes]:
+    """Adds up the leaders' counts in the order of the partitions. Returns the sum and where the next page continues.
+
+    A leader may stop within a partition, and then does not count its later ones. The sum ends at the first
+    partition that was not counted completely. The position is empty if the count is complete.
+    """
+    counts: dict[int, PartitionCount] = {}
+    for each in results:
+        for place, (partition, matches) in enumerate(zip(each.partitions, each.counts, strict=False), 1):
+            is_last_counted = place == len(each.counts)
+            counts[partition] = PartitionCount(matches, each.read_until if is_last_counted else b"")
     total = 0
-    for partition in range(sum([len(each.partitions) for each in shares])):
-        count, last = counts.get(partition, (0, b""))
-        total += count
-        if last or partition not in counts:
-            return total, page_token.count_position(group_of_partition(partition), last)
+    for partition in range(sum([len(each.partitions) for each in results])):
+        count = counts.get(partition)
+        if count is None:
+            return total, page_token.count_position(group_of_partition(partition), b"")
+        total += count.matches
+        if count.stopped_at:
+            return total, page_token.count_position(group_of_partition(partition), count.stopped_at)
     return total, b""
 
 
-def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
-    """A key of the partition whose leader can answer alone: that of the hash tag, or of a unique value's claim.
+# Finding the one leader that can answer a query. Responses tell the client which indexes have claims.
 
+
+def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
+    """Returns a key in the partition whose leader can answer the request alone, or None if there is no such leader.
+
+    That is the partition of the request's hash tag, or of the claim on the unique value that it looks up.
     A lookup of several unique values has no partial results, so the leader of the first serves as its gateway.
     """
     if isinstance(request, queries_pb2.QueryRequest):
@@ -371,6 +457,7 @@ def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None
 
 
 def _claim_key(claims: kv_pb2.IndexClaims, values: Sequence[bytes | None]) -> bytes:
+    """The key that determines the partition of a claim, given the encoded value of each field of the index."""
     if claims.descending:
         values = with_directions(values, claims.descending)
     value = join_fields(values) if len(values) > 1 else values[0] or b""
@@ -420,6 +507,7 @@ def equalities_in(text: str) -> dict[Path, Any]:
 
 
 def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:
+    """Remembers the unique index that has served a Query. If none has, forgets those that `_claim_of` would guess."""
     known = context.claimed_paths
     if response.HasField("claims"):
         if response.claims in list(known.get(criteria.prefix, {}).values()):
@@ -435,17 +523,16 @@ def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria,
 
 def observe_claims(context: CallContext, request: Message, response: Any) -> None:
     """Records whether the index of a query has claims for lookups. Each response and partial result says so."""
-    if not isinstance(request, kv_pb2.GetByIndexRequest):
-        if isinstance(request, queries_pb2.QueryRequest):
-            _observe_claimed_paths(context, request.criteria, response)
-        return
-    known = context.claimed_indexes
-    if response.HasField("claims"):
-        if len(known) >= CLAIMED_INDEXES_MAX:
-            known.clear()
-        known[request.index] = _detached(response.claims)
-    elif known:
-        known.pop(request.index, None)
+    if isinstance(request, kv_pb2.GetByIndexRequest):
+        known = context.claimed_indexes
+        if response.HasField("claims"):
+            if len(known) >= CLAIMED_INDEXES_MAX:
+                known.clear()
+            known[request.index] = _detached(response.claims)
+        elif known:
+            known.pop(request.index, None)
+    elif isinstance(request, queries_pb2.QueryRequest):
+        _observe_claimed_paths(context, request.criteria, response)
 
 
 def escaped(part: bytes) -> bytes:

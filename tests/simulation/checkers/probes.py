@@ -169,7 +169,7 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.PAGE_QUESTION_ASSIGN, count_asked_again),
         (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
         (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
-        (seams.PAGE_CALLS_MERGE_SHARES, partial(count_results, "shares merged by a client")),
+        (seams.PAGE_CALLS_MERGE_PARTIAL_RESULTS, partial(count_results, "shares merged by a client")),
         (seams.PASSES_BEGIN, count_shared_passes),
         *RAFT_PROBES,
         *STORAGE_PROBES,
