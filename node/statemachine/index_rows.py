@@ -90,7 +90,7 @@ class IndexRows:
         if len(candidates) > LOOKUPS_MAX:
             return [entry for entry in stored_entries(old) if entry.startswith(names)]
         # The rows of unique indexes are never behind, so they tell which candidates are real.
-        return [entry for entry in candidates if self._unique.has(key, entry, staged)]
+        return [entry for entry in candidates if self._unique.has(entry, key, staged)]
 
     def catch_up(self, progress: EntryProgress, staged: StagedBatch) -> None:
         """Write postponed rows until there are none, or the slice is full."""

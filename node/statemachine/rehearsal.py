@@ -67,7 +67,7 @@ from .patches import (
     encode_result,
 )
 from .quotas import FullQuotas
-from .unique_entries import Grants, refusal_by_grants
+from .unique_entries import Grants, RecordEntry, refusal_by_grants
 
 READ_BYTES_MAX = 8 * MIB
 """The rows of one command, each as often as it is named. It must stay below `NAMED_BYTES_MAX` of the replicas."""
@@ -186,10 +186,10 @@ class Rehearsal:
 
     def _is_duplicate(self, key: bytes, content: bytes) -> bool:
         """Whether a unique index will refuse a write. A later patch of the key must not be computed from it."""
-        gained = [(entry, key) for entry in entries_in(content) if not self._has_entry(key, entry)]
+        gained = [RecordEntry(entry, key) for entry in entries_in(content) if not self._has_entry(entry, key)]
         return bool(refusal_by_grants(gained, self._grants, self._has_entry))
 
-    def _has_entry(self, key: bytes, entry: bytes) -> bool:
+    def _has_entry(self, entry: bytes, key: bytes) -> bool:
         if key not in self._entries:
             return True  # a grant names a key outside of its command only if a probe has found the entry there
         if (entries := self._entries[key]) is None:

@@ -140,7 +140,7 @@ class Transactions:
         for claim in command.step.prepare.claims[:]:
             report.claims.append(self._unique.claim(claim.entry, staged))
         for probe in command.step.prepare.probes[:]:
-            if self._unique.has(probe.key, probe.entry, staged):
+            if self._unique.has(probe.entry, probe.key, staged):
                 report.found.append(probe)
         return report
 

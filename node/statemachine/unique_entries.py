@@ -1,13 +1,25 @@
-"""The entries of a partition's records in unique indexes, and the claims that it stores for all partitions (P16).
+"""The checks by which a partition's replicas keep two records from having one value of a unique index (P16).
 
-A *claim* lists the keys that may hold a value. A record may gain an entry only in a command whose attempt has locked
-its claim; the command then carries a *grant* for it. A grant lists the `keys` in this partition that the claim will
-name, or the `holder` in another one that has the value already. See docs/internals/transactions.md.
+An *entry* is an index name with a value. Two records that want the same entry are usually in different partitions, so
+each entry has a *claim*: the list of keys that may hold it, stored in the partition of the entry's hash. A Set that
+gives its record a new entry, or *gains* it, arrives twice:
+
+1. At first it has no permission. `check_operations` answers NEEDS_CLAIMS with the entry, and nothing is changed.
+2. The gateway locks the claim, and asks whether the keys in it still have the entry (node/transactions/claims.py).
+   It sends the Set again with its findings, a *grant*. The grant lists the `keys` in this partition that the claim will
+   name, or else the `holder`, a record in another partition that has the entry already.
+3. Now `check_operations` passes. The Set is applied tentatively, and `refusal` rejects it if the grant shows a
+   duplicate. Otherwise it takes effect, and the claim's partition stores the new list (`store_claim`).
+
+A transaction is checked as a whole instead, because its records may swap values. The gateway finds its duplicates, so
+`check_transaction` and `check_parts_granted` only make sure that all it gains has a grant.
+See docs/internals/transactions.md.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
+import msgspec
 from xxhash import xxh3_64_intdigest
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, GroupState, Report, UniqueEntry
@@ -44,9 +56,10 @@ Grants: TypeAlias = Mapping[bytes, Grant]
 """The grants of a command, by index entry."""
 
 SINGLE_LOOKUPS_MAX = 8
+"""More index rows than this are prefetched together."""
 
 CLAIM_COUNTERS = 512
-"""With fewer, a lookup of a void claim more often begins again because another claim has changed."""
+"""Claims share this many change counters. With fewer, more lookups begin again because another claim has changed."""
 
 TOO_MANY_CLAIMS = encode_refusal(
     NOT_INDEXABLE,
@@ -55,14 +68,11 @@ TOO_MANY_CLAIMS = encode_refusal(
 )
 
 
-def duplicate_refusal(entry: bytes, other_key: bytes) -> bytes:
-    """The effect of an operation whose entry another record has. It does not contain the value."""
-    return encode_refusal(DUPLICATE, name_of(entry) + other_key)
+class RecordEntry(msgspec.Struct, frozen=True):
+    """An index entry, with the key of the record that has or wants it."""
 
-
-def name_of(entry: bytes) -> bytes:
-    """The escaped name of its index, with which an entry begins."""
-    return entry[: entry.find(END) + len(END)]
+    entry: bytes
+    key: bytes
 
 
 class UniqueEntries:
@@ -75,9 +85,49 @@ class UniqueEntries:
         self._claim_prefix = prefix(Kind.CLAIM, group)
         self._claims_stored = [0] * CLAIM_COUNTERS
 
-    def claims_stored(self, entry: bytes) -> int:
-        """A counter in memory that grows with each change of this claim, so a reader can tell that there was none."""
-        return self._claims_stored[xxh3_64_intdigest(entry) % CLAIM_COUNTERS]
+    # The checks, in the order in which a Set meets them.
+
+    def check_operations(self, operations: Sequence[Operation], grants: Grants, staged: StagedBatch) -> None:
+        """Check that a command which is not a transaction has a grant for each entry that it may gain.
+
+        Otherwise it raises NotApplied with NEEDS_CLAIMS and the entries to claim. It runs before any operation, and
+        looks only at the operations and the index, because a command that may pause can't be undone.
+        """
+        names = self.names(staged)
+        written = {
+            RecordEntry(entry, key): None
+            for kind, key, rest in operations
+            for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
+            if name_of(entry) in names
+        }
+        ungranted = {each for each in written if not (each.entry in grants and covers(grants[each.entry], each.key))}
+        if not ungranted:
+            return
+        prepare_lookups([self._index_prefix + each.entry + each.key for each in written], staged)
+        new = [each for each in written if not self.has(each.entry, each.key, staged)]
+        if ungranted.isdisjoint(new):  # a record needs no grant for an entry that it has already
+            return
+        # Each claim must name all records that the command writes with its entry, also one that has it now.
+        to_claim = {each.entry for each in new}
+        gained = [UniqueEntry(entry=each.entry, key=each.key) for each in written if each.entry in to_claim]
+        raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=gained)).SerializeToString())
+
+    def refusal(self, after: StagedBatch, before: StagedBatch, grants: Grants) -> bytes:
+        """The effect that refuses one operation, whose tentative changes are in `after`. Empty if it may be applied."""
+        gained, _ = self.changes(after, before)
+        return refusal_by_grants(gained, grants, lambda entry, key: self.has(entry, key, before))
+
+    def check_transaction(self, after: StagedBatch, before: StagedBatch, grants: Iterable[Grant]) -> None:
+        """Check that each entry that a transaction gains in this partition has a grant. Raises NotApplied.
+
+        That rules out duplicates, because the gateway refuses a branch that would create one.
+        """
+        granted = {RecordEntry(grant.entry, key) for grant in grants for key in grant.keys}
+        gained, _ = self.changes(after, before)
+        if any(RecordEntry(each.entry, each.key) not in granted for each in gained):
+            raise NotApplied(Verdict.NEEDS_CLAIMS, Report().SerializeToString())
+
+    # The entries of this partition's records.
 
     def names(self, staged: StagedBatch) -> frozenset[bytes]:
         """The escaped names of the unique indexes that writes maintain."""
@@ -87,8 +137,8 @@ class UniqueEntries:
         """The escaped names of the unique indexes in which this record can have entries."""
         return tuple(self._indexes.outline(staged).unique_names_by_prefix.on_key(key))
 
-    def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:
-        """Whether a record has an entry in a unique index. It may have expired."""
+    def has(self, entry: bytes, key: bytes, staged: StagedBatch) -> bool:
+        """Whether a record has an entry in a unique index, even if the record has expired."""
         return name_of(entry) in self.names(staged) and staged.get(self._index_prefix + entry + key) is not None
 
     def changes(self, after: StagedBatch, before: StagedBatch) -> tuple[list[UniqueEntry], list[UniqueEntry]]:
@@ -104,45 +154,13 @@ class UniqueEntries:
         prepare_lookups(rows, before)
         for stored_key, value in rows.items():
             if (value is None) != (before.get(stored_key) is None):
-                # Behind the name and the value.
+                # An index row's key is: prefix, name, END, value, END, and the key of the record.
                 key_start = stored_key.find(END, stored_key.find(END, PREFIX_BYTES) + len(END)) + len(END)
                 changed = UniqueEntry(entry=stored_key[PREFIX_BYTES:key_start], key=stored_key[key_start:])
                 (lost if value is None else gained).append(changed)
         return gained, lost
 
-    def check_transaction(self, after: StagedBatch, before: StagedBatch, grants: Iterable[Grant]) -> None:
-        """Raises NotApplied unless the gateway has claimed all that a branch gains. It rules out duplicates."""
-        granted = {(grant.entry, key) for grant in grants for key in grant.keys}
-        if any((each.entry, each.key) not in granted for each in self.changes(after, before)[0]):
-            raise NotApplied(Verdict.NEEDS_CLAIMS, Report().SerializeToString())
-
-    def check_operations(self, operations: Sequence[Operation], grants: Grants, staged: StagedBatch) -> None:
-        """Raises NotApplied, with the entries to claim, unless there is a grant for each that may be new.
-
-        It looks only at the operations and the index, because a command that may pause can't be undone.
-        """
-        names = self.names(staged)
-        written = {
-            (entry, key): None
-            for kind, key, rest in operations
-            for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
-            if name_of(entry) in names
-        }
-        unsettled = {(entry, key) for entry, key in written if not (entry in grants and is_settled(grants[entry], key))}
-        if not unsettled:
-            return
-        prepare_lookups([self._index_prefix + entry + key for entry, key in written], staged)
-        new = [(entry, key) for entry, key in written if not self.has(key, entry, staged)]
-        if unsettled.isdisjoint(new):
-            return
-        contested = {entry for entry, _ in new}
-        gained = [UniqueEntry(entry=entry, key=key) for entry, key in written if entry in contested]
-        raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=gained)).SerializeToString())
-
-    def refusal(self, after: StagedBatch, before: StagedBatch, grants: Grants) -> bytes:
-        """The effect that refuses one operation for what it gains; empty if there is none."""
-        gained = [(each.entry, each.key) for each in self.changes(after, before)[0]]
-        return refusal_by_grants(gained, grants, lambda key, entry: self.has(key, entry, before))
+    # The claims that this partition stores, for records in any partition.
 
     def claim(self, entry: bytes, staged: StagedBatch) -> Claim:
         """The stored claim; one without keys if there is none."""
@@ -160,27 +178,34 @@ class UniqueEntries:
         self._claims_stored[xxh3_64_intdigest(claim.entry) % CLAIM_COUNTERS] += 1
         staged.changes[place] = add_checksum(Claim(keys=keys).SerializeToString()) if keys else None
 
+    def claims_stored(self, entry: bytes) -> int:
+        """A counter in memory that grows with each change of this claim, so a reader can tell that there was none."""
+        return self._claims_stored[xxh3_64_intdigest(entry) % CLAIM_COUNTERS]
 
-def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
-    """Prefetch index rows and charge for them (P8), because a command can look up thousands without a pause."""
-    if len(index_keys) > SINGLE_LOOKUPS_MAX:
-        staged.prefetch(index_keys)
-        staged.cost.work += len(index_keys) * ROW_WORK
+
+def covers(grant: Grant, key: bytes) -> bool:
+    """Whether a grant answers if the key may gain its entry, so that asking the gateway again would not help.
+
+    The answer is yes or no. A grant without keys has a holder, or exceeds the limit on the grants of a command.
+    """
+    keys = grant.keys[:]
+    return key in keys or not keys or len(keys) >= CANDIDATES_MAX
 
 
 def refusal_by_grants(
-    gained: Iterable[tuple[bytes, bytes]], grants: Grants, has_entry: Callable[[bytes, bytes], bool]
+    gained: Iterable[RecordEntry | UniqueEntry], grants: Grants, has_entry: Callable[[bytes, bytes], bool]
 ) -> bytes:
-    """The effect that refuses an operation outside of a transaction; empty if there is none.
+    """The effect that refuses an operation outside of a transaction for what it would gain; empty if there is none.
 
-    `gained` has (entry, key) of what it would add, and `has_entry(key, entry)` tells what records have before it.
-    An entry without a grant was the record's own when the command began, so its claim still names the record.
+    An entry is a duplicate if its grant has a holder, or if another of the grant's keys has it by now.
+    `has_entry(entry, key)` tells what the records have before the operation.
     """
-    for entry, key in gained:
+    for each in gained:
+        entry, key = each.entry, each.key
         if (grant := grants.get(entry)) is None:
-            continue
+            continue  # the record had the entry when the command began, so its claim still names the record
         keys = grant.keys[:]
-        rivals = (rival for rival in keys if rival != key and has_entry(rival, entry))
+        rivals = (rival for rival in keys if rival != key and has_entry(entry, rival))
         if other_key := grant.holder or next(rivals, b""):
             return duplicate_refusal(entry, other_key)
         if key not in keys:
@@ -189,7 +214,7 @@ def refusal_by_grants(
 
 
 def are_uncontested(operations: Sequence[Operation], grants: Grants) -> bool:
-    """Whether `refusal_by_grants` refuses none of these plain Sets and Deletes, whatever is stored."""
+    """Whether each grant for these plain Sets and Deletes names only their own key. Then they can skip `refusal`."""
     for _, key, content in operations:
         for entry in split_valid_indexes(content or NO_INDEXES):
             if (grant := grants.get(entry)) is not None and (grant.holder or grant.keys[:] != [key]):
@@ -197,29 +222,40 @@ def are_uncontested(operations: Sequence[Operation], grants: Grants) -> bool:
     return True
 
 
-def gain_digest(entry: bytes, key: bytes) -> int:
-    """Stands for an entry of a record in `Branch.gained`. Logs contain it, so it must never change."""
-    return xxh3_64_intdigest(entry + key)
-
-
 def check_parts_granted(branch: Branch, grants: Iterable[Grant]) -> None:
-    """Raises NotApplied unless each entry that a part in another partition gains has a grant.
+    """Check that each entry that a transaction gains in the other partitions has a grant. Raises NotApplied.
 
-    A finish can't be refused, so the decision is the last step that can keep such an entry out of the index.
+    Their parts can't refuse a commit, so the decision is the last step that can keep such an entry out of the index.
     """
     granted = {gain_digest(grant.entry, key) for grant in grants for key in grant.keys}
     if not granted.issuperset(branch.gained):
         raise NotApplied(Verdict.NEEDS_CLAIMS, Report().SerializeToString())
 
 
-def is_settled(grant: Grant, key: bytes) -> bool:
-    """Whether a grant says if the key may gain its entry: it names the key or a holder, or has no room for it."""
-    keys = grant.keys[:]
-    return key in keys or not 0 < len(keys) < CANDIDATES_MAX
+def gain_digest(entry: bytes, key: bytes) -> int:
+    """Stands for an entry of a record in `Branch.gained`. Logs contain it, so it must never change."""
+    return xxh3_64_intdigest(entry + key)
+
+
+def duplicate_refusal(entry: bytes, other_key: bytes) -> bytes:
+    """The effect of an operation whose entry another record has. It does not contain the value."""
+    return encode_refusal(DUPLICATE, name_of(entry) + other_key)
+
+
+def name_of(entry: bytes) -> bytes:
+    """The escaped name of its index, with which an entry begins."""
+    return entry[: entry.find(END) + len(END)]
+
+
+def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
+    """Prefetch index rows and charge for them (P8), because a command can look up thousands without a pause."""
+    if len(index_keys) > SINGLE_LOOKUPS_MAX:
+        staged.prefetch(index_keys)
+        staged.cost.work += len(index_keys) * ROW_WORK
 
 
 def written_content(kind: int, rest: bytes) -> bytes:
-    """A content with the derived entries that an operation would give its record. Empty if it writes none."""
+    """The *content* (index entries, then value) in which an operation has its derived entries. Empty if it has none."""
     if kind & ~CONDITIONAL in (PATCH, EDIT):
         return computed_content(split_operation(kind, rest)[2])
     if kind & ~CONDITIONAL == INDEX_RECORD:
