@@ -1,6 +1,15 @@
-"""Runs a command on the rows that a leader expects, to compute its patches. See docs/internals/query-execution.md.
+"""Computes the results of patches on the leader, before their command is logged.
 
-Nothing here decides an outcome. If a rehearsal differs from what the replicas do, a guard fails (patches.py).
+Replicas do not evaluate patches, or any other operation that parses a record's JSON (PATCH_KINDS). The leader runs the
+command in memory, a *rehearsal*, on the rows that it expects after its pending commands. It logs each result as an
+*addition* to the command, with a *guard*, a hash of the old value (patches.py). If the record has another value by
+then, the replicas reject the command and the router retries it. A wrong prediction therefore costs a retry, never a
+wrong result.
+
+`Rehearsal` only predicts the rows after a command, from which later patches start. `PatchingRehearsal` also computes
+the results; its `_step` shows the path of one patch. An operation is (kind, key, rest). A *row* is a stored record: a
+head with its versions, then its *content*, which is its index entries and its value. Methods that return `Sliced` are
+generators, which yield amounts of work so that their caller can pause. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Sequence
@@ -70,10 +79,12 @@ from .quotas import FullQuotas
 from .unique_entries import Grants, RecordEntry, refusal_by_grants
 
 READ_BYTES_MAX = 8 * MIB
-"""The rows of one command, each as often as it is named. It must stay below `NAMED_BYTES_MAX` of the replicas."""
+"""The size of the rows that one command reads. A row counts once for each operation on it.
+
+It must stay below `NAMED_BYTES_MAX`, at which the replicas reject a command with patches."""
 
 LOGGED_BYTES_MAX = 3 * MIB
-"""A command with the results of its patches, so that it fits into a frame like the largest batch."""
+"""The size of a command with the results of its patches, so that it fits into a frame like the largest batch."""
 
 FILTER_WORK_MAX = 8 * MIB
 """A command tests no further record with a filter after this work, because the patches of its group wait for it."""
@@ -83,7 +94,7 @@ TOO_MUCH_TO_DELETE = b"the records of one command are too much work for its filt
 
 
 class ReadTooMuch(Exception):
-    """The command names more than READ_BYTES_MAX."""
+    """The command reads more than READ_BYTES_MAX."""
 
 
 class NoMatch(Exception):
@@ -91,10 +102,10 @@ class NoMatch(Exception):
 
 
 class Rehearsal:
-    """A dry run of one command. `read` returns the expected row of a key without its expiry, or no bytes.
+    """A dry run of one command, which leaves the predicted rows in `changes`. No bytes stand for a missing record.
 
-    `changes` has the rows afterwards. Their versions follow `revision`, which is right if no other command is pending.
-    `step` is that of the command.
+    `read` returns the expected row of a key, without its expiry. The new versions follow `revision`, which is right if
+    no other command is pending. `step` is the command's role in a two-phase commit, if it has one.
     """
 
     def __init__(self, *, read: Callable[[bytes], bytes], revision: int, step: TransactionStep | None = None) -> None:
@@ -103,43 +114,62 @@ class Rehearsal:
         self._read = read
         self._revision = revision
         self.bytes_read = 0
+        # These three are used only if the command has grants to gain values of unique indexes (unique_entries.py).
         self._grants: Grants = {}
-        self._entries: dict[bytes, set[bytes] | None] = {}
-        """If there are grants: each key of the command, with the index entries of its row once they are needed."""
+        self._own_keys: set[bytes] = set()
+        self._parsed_entries: dict[bytes, set[bytes]] = {}
 
     def run(self, operations: Sequence[Operation]) -> Sliced[None]:
-        """Run operations that have their additions. Raises Damaged."""
+        """Predict the rows after operations that have their additions already. Raises Damaged."""
         try:
             yield from self._run(operations)
-        except (OtherBase, ReadTooMuch):
+        except (OtherBase, ReadTooMuch):  # a guard fails or the rows are too large, so no change is predicted
             self.changes.clear()
 
     def _run(self, operations: Sequence[Operation]) -> Sliced[None]:
-        if not is_transaction(operations):
-            if grants := self._transaction_step.decide.grants:
-                self._grants = {grant.entry: grant for grant in grants}
-                self._entries = {key: None for _, key, _ in operations}
-            for position, operation in enumerate(operations):
-                yield from self._step(position, operation)
-            return
-        compared, then = BRANCH_SIZES.unpack(operations[0][2])
+        return self._run_transaction(operations) if is_transaction(operations) else self._run_plain(operations)
+
+    def _run_plain(self, operations: Sequence[Operation]) -> Sliced[None]:
+        """Run independent operations. One that is refused does not affect the others."""
+        if grants := self._transaction_step.decide.grants:
+            self._grants = {grant.entry: grant for grant in grants}
+            self._own_keys = {key for _, key, _ in operations}
+        for position, operation in enumerate(operations):
+            yield from self._step(position, operation)
+
+    def _run_transaction(self, operations: Sequence[Operation]) -> Sliced[None]:
+        """Run the comparisons, and then each branch that the replicas may choose, so that its patches get results.
+
+        The changes are kept only if the branch is certain, and none of its operations is refused.
+        """
+        _, _, sizes = operations[0]  # a header; the comparisons and the branches `then` and `otherwise` follow it
+        comparison_count, then_count = BRANCH_SIZES.unpack(sizes)
         steps = list(enumerate(operations))[1:]
-        is_part, revision = self._transaction_step.HasField("prepare"), self._revision
-        succeeded = not self._transaction_step.decide.comparisons_fail
-        succeeded = succeeded and (yield from self._all_pass(steps[:compared]))
-        branches = [steps[compared : compared + then]] if succeeded else []
-        otherwise = steps[compared + then :]
-        # A comparison may fail in another partition, and only the replicas compare ranges.
-        is_open = is_part or (bool(otherwise) and compares_ranges(operations))
-        if is_open or not succeeded:
-            branches.append(otherwise)
+        comparisons = steps[:comparison_count]
+        then = steps[comparison_count : comparison_count + then_count]
+        otherwise = steps[comparison_count + then_count :]
+        first_revision = self._revision
+
+        fails_elsewhere = self._transaction_step.decide.comparisons_fail
+        comparisons_hold = not fails_elsewhere and (yield from self._all_pass(comparisons))
+        # A prepared part depends on the comparisons of other partitions, and only the replicas compare ranges.
+        is_prepare = self._transaction_step.HasField("prepare")
+        is_branch_uncertain = is_prepare or (bool(otherwise) and compares_ranges(operations))
+        if not comparisons_hold:
+            branches = [otherwise]
+        elif is_branch_uncertain:
+            branches = [then, otherwise]
+        else:
+            branches = [then]
+
         for branch in branches:
-            self._revision = revision
-            if not (yield from self._all_pass(branch)) or is_open:
+            self._revision = first_revision
+            passes = yield from self._all_pass(branch)
+            if not passes or is_branch_uncertain:
                 self.changes.clear()
 
     def _all_pass(self, steps: Sequence[tuple[int, Operation]]) -> Sliced[bool]:
-        """Run operations until one is refused."""
+        """Run operations, each with its position in the command, until one is refused. True if none is."""
         for position, operation in steps:
             if not (yield from self._step(position, operation)):
                 return False
@@ -147,17 +177,19 @@ class Rehearsal:
 
     def _step(self, _position: int, operation: Operation) -> Sliced[bool]:
         """Run one operation. Returns False if it is refused."""
-        if operation[0] == REFUSE:
+        kind, key, _ = operation
+        if kind == REFUSE:  # the leader has refused it already
             return False
-        row = self._row(operation[1])
+        row = self._row(key)
         yield self._work_of(operation, row)
         return self._change(operation, row)
 
     def _work_of(self, operation: Operation, row: bytes) -> int:
-        """The work of an operation. Only unique checks and patches, which keep explicit entries, parse the entries."""
+        """The work of an operation. It is higher if index entries are parsed, as unique checks and patches do."""
+        kind, _, rest = operation
         if self._grants:
-            return ROW_WORK + parsing_work(row) + parsing_work(operation[2])
-        return ROW_WORK + (parsing_work(row) if operation[0] in PATCH_KINDS else len(row))
+            return ROW_WORK + parsing_work(row) + parsing_work(rest)
+        return ROW_WORK + (parsing_work(row) if kind in PATCH_KINDS else len(row))
 
     def _row(self, key: bytes) -> bytes:
         row = self.changes[key] if key in self.changes else self._read(key)
@@ -167,21 +199,28 @@ class Rehearsal:
         return row
 
     def _change(self, operation: Operation, row: bytes) -> bool:
+        """Note in `changes` what an operation does to its row. Returns False if it is refused. Raises OtherBase."""
         kind, key, rest = operation
         try:
             plain = to_plain_operation(kind, rest, row)
         except Refused:
             return False
-        if self._grants and plain is not None and plain.kind == SET and self._is_duplicate(key, plain.content):
-            return False
-        if plain is not None and (plain.kind == SET or (plain.kind == DELETE and row)):
-            if self._grants:
-                self._entries[key] = None
+        if plain is None:
+            return True
+        if plain.kind == SET:
+            if self._grants and self._is_duplicate(key, plain.content):
+                return False
             self._revision += 1
-            # No operation depends on the create version.
-            self.changes[key] = (
-                ROW + self._revision.to_bytes(8, "big") * 2 + plain.content if plain.kind == SET else b""
-            )
+            # The version also stands in for the create version, on which no operation depends.
+            version = self._revision.to_bytes(8, "big")
+            self.changes[key] = ROW + version + version + plain.content
+        elif plain.kind == DELETE and row:
+            self._revision += 1
+            self.changes[key] = b""
+        else:
+            return True  # the record keeps its value and its version
+        if self._grants:
+            self._parsed_entries.pop(key, None)
         return True
 
     def _is_duplicate(self, key: bytes, content: bytes) -> bool:
@@ -190,16 +229,20 @@ class Rehearsal:
         return bool(refusal_by_grants(gained, self._grants, self._has_entry))
 
     def _has_entry(self, entry: bytes, key: bytes) -> bool:
-        if key not in self._entries:
-            return True  # a grant names a key outside of its command only if a probe has found the entry there
-        if (entries := self._entries[key]) is None:
+        if key not in self._own_keys:
+            return True  # a grant names a key outside of its command only if the gateway has found the entry there
+        if key not in self._parsed_entries:
             row = self.changes[key] if key in self.changes else self._read(key)
-            entries = self._entries[key] = entries_in(row[ROW_HEAD_BYTES:] or NO_INDEXES)
-        return entry in entries
+            self._parsed_entries[key] = entries_in(row[ROW_HEAD_BYTES:] or NO_INDEXES)
+        return entry in self._parsed_entries[key]
 
 
 class PatchingRehearsal(Rehearsal):
-    """A rehearsal that computes each patch that it reaches. `logged_bytes` is the command's size without results."""
+    """A rehearsal that computes each patch that it reaches. `logged_bytes` is the command's size without results.
+
+    A command has limits on its size, its work and its unique values. Once it reaches one of them, all its further
+    patches are refused as TOO_MUCH.
+    """
 
     def __init__(
         self,
@@ -216,8 +259,8 @@ class PatchingRehearsal(Rehearsal):
         self._deriver = deriver
         self._full_quotas = full_quotas
         self._value_bytes_max = value_bytes_max
-        # The bytes left for results. Once any limit is reached it is negative, and all further patches are refused.
-        self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
+        self._result_bytes_left = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
+        self._has_reached_limit = self._result_bytes_left < 0
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._filter_cost = Cost()
         self._pattern_budget = PatternBudget(RECORD_WORK_MAX)
@@ -228,7 +271,10 @@ class PatchingRehearsal(Rehearsal):
     def compute(
         self, operations: Sequence[Operation], unique_names: PrefixTable[bytes] | None = None
     ) -> Sliced[list[Addition]]:
-        """The additions to the patches, which must be valid. Raises Damaged."""
+        """Run valid operations, and return the addition for each patch: its result, or TOO_MUCH. Raises Damaged.
+
+        `unique_names` has the names of the unique indexes, by key prefix.
+        """
         if not is_transaction(operations):  # the replicas limit each branch of a transaction
             self._unique_names = unique_names
         try:
@@ -240,67 +286,61 @@ class PatchingRehearsal(Rehearsal):
         return self._additions
 
     def _step(self, position: int, operation: Operation) -> Sliced[bool]:
-        if operation[0] not in PATCH_KINDS:
+        """Run one operation. For a patch: read the row, compute the result, and apply it as the replicas will."""
+        kind, key, _ = operation
+        if kind not in PATCH_KINDS:
             return (yield from super()._step(position, operation))
-        if self._room >= 0:
-            row = self._row(operation[1])
-            yield PATCH_WORK + self._work_of(operation, row)
-            try:
-                return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
-            except OtherBase:
-                result = yield from self._result(operation, row)  # nothing has refused it, so it needs its result
-            if result is not None:
-                result = self._within_quotas(operation, row, result)
-                self._additions.append((position, PATCH_RESULT, result))
-                passes = self._change(with_addition(operation, PATCH_RESULT, result), row)
-                self._count_long_lists(operation[1], row)
-                return passes
-        self._additions.append(too_much(position, operation))
-        return False
+        if self._has_reached_limit:
+            self._additions.append(too_much(position, operation))
+            return False
+        row = self._row(key)
+        yield PATCH_WORK + self._work_of(operation, row)
+        if not needs_result(operation, row):
+            return self._change(operation, row)
 
-    def _count_long_lists(self, key: bytes, old_row: bytes) -> None:
-        """Refuse further patches after too many unique values in long lists, which replicas write without a pause."""
-        if self._unique_names is not None and key in self.changes and (names := self._unique_names.on_key(key)):
-            new_row = self.changes[key]
-            self._long_list_values += long_list_values(old_row[ROW_HEAD_BYTES:], new_row[ROW_HEAD_BYTES:], names)
-            if self._long_list_values >= LONG_LIST_VALUES_MAX:
-                self._room = -1
+        try:
+            result = yield from self._result(operation, row)
+        except TooMuchWork:
+            self._has_reached_limit = True
+            self._additions.append(too_much(position, operation))
+            return False
+        result = self._within_quotas(operation, row, result)
+        self._additions.append((position, PATCH_RESULT, result))
+        passes = self._change(with_addition(operation, PATCH_RESULT, result), row)
+        self._count_long_lists(key, row)
+        return passes
 
-    def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
-        """The result, or a refusal in its place. Like any result, that holds only if the record is the expected one."""
-        if self._full_quotas is None:
-            return result
-        refusal = self._full_quotas.refusal(with_addition(operation, PATCH_RESULT, result), row)
-        return encode_result(row, OVER_QUOTA, refusal) if refusal else result
+    def _result(self, operation: Operation, row: bytes) -> Sliced[bytes]:
+        """The result of a patch: the guard, and the new content or the reason for a refusal.
 
-    def _result(self, operation: Operation, row: bytes) -> Sliced[bytes | None]:
-        """Compute the result of a patch. None if it exceeds the limits of the command, as all later ones then do."""
+        Raises TooMuchWork if it exceeds the work or the size that the command has left.
+        """
         kind, _, rest = operation
-        requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
+        _, _, requested = split_operation(kind, rest)
+        value = value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
             if kind & ~CONDITIONAL == COMPARE_FIELD:
-                computed = self._compare_field(requested, value)
+                content = yield from self._compare_field(requested, value)
             elif kind & ~CONDITIONAL == DELETE_FILTERED:
-                computed = self._test_filter(requested, value)
+                content = yield from self._test_filter(requested, value)
             else:
-                computed = self._patched(operation, value)
-            result = encode_result(row, VALUE, (yield from computed))
+                content = yield from self._patched(operation, value)
+            result = encode_result(row, VALUE, content)
         except NoMatch:
             result = encode_result(row, CONDITION_NOT_MET, b"")
         except NotPatchable as error:
             result = encode_result(row, NOT_PATCHABLE, str(error).encode())
         except NotIndexable as error:
             result = encode_result(row, NOT_INDEXABLE, str(error).encode())
-        except TooMuchWork:
-            self._room = -1
-            return None
-        self._room -= len(result)
-        return result if self._room >= 0 else None
+        self._result_bytes_left -= len(result)
+        if self._result_bytes_left < 0:
+            raise TooMuchWork
+        return result
 
     def _patched(self, operation: Operation, old_value: bytes) -> Sliced[bytes]:
-        """The new content of a record. Raises NoMatch, NotPatchable, NotIndexable and TooMuchWork."""
+        """The new content after a PATCH or an EDIT. Raises NoMatch, NotPatchable, NotIndexable and TooMuchWork."""
         kind, key, rest = operation
-        requested = split_operation(kind, rest)[2]
+        _, _, requested = split_operation(kind, rest)
         if kind & ~CONDITIONAL == EDIT:
             value = yield from self._edited(requested, old_value)
         else:
@@ -336,7 +376,10 @@ class PatchingRehearsal(Rehearsal):
         return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
-        """Whether a value matches. Raises TooMuchWork; for the first record only if a pattern takes seconds."""
+        """Whether a value matches a filter. Raises TooMuchWork.
+
+        The limit is checked beforehand, so a command always tests its first record, unless a pattern takes seconds.
+        """
         if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
         steps = wanted.matches_sliced(value)
@@ -347,8 +390,36 @@ class PatchingRehearsal(Rehearsal):
         except PatternTooCostly as error:
             raise TooMuchWork from error
 
+    def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
+        """The result, or a refusal in its place if a quota is full. The refusal has a guard, like any result."""
+        if self._full_quotas is None:
+            return result
+        refusal = self._full_quotas.refusal(with_addition(operation, PATCH_RESULT, result), row)
+        return encode_result(row, OVER_QUOTA, refusal) if refusal else result
+
+    def _count_long_lists(self, key: bytes, old_row: bytes) -> None:
+        """Refuse further patches after too many unique values in long lists, which replicas write without a pause."""
+        if self._unique_names is not None and key in self.changes and (names := self._unique_names.on_key(key)):
+            new_row = self.changes[key]
+            self._long_list_values += long_list_values(old_row[ROW_HEAD_BYTES:], new_row[ROW_HEAD_BYTES:], names)
+            if self._long_list_values >= LONG_LIST_VALUES_MAX:
+                self._has_reached_limit = True
+
+
+def needs_result(patch: Operation, row: bytes) -> bool:
+    """Whether the replicas will ask for a patch's result. They don't if its condition fails or it lacks a record."""
+    kind, _, rest = patch
+    try:
+        to_plain_operation(kind, rest, row)
+    except OtherBase:  # it has looked for a result that fits this row
+        return True
+    except Refused:
+        return False
+    return False
+
 
 def too_much(position: int, operation: Operation) -> Addition:
+    """The addition that refuses a patch because its command has reached a limit."""
     is_delete = operation[0] & ~CONDITIONAL == DELETE_FILTERED
     return position, TOO_MUCH, TOO_MUCH_TO_DELETE if is_delete else TOO_MUCH_MESSAGE
 
