@@ -19,7 +19,15 @@ from ..statemachine.operations import Command
 from ..statemachine.steps import encode_positions
 from .claims import AttemptClaims
 from .parts import AttemptParts, PartToPrepare, TryAgain
-from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_key, plan_loss, unique_changes
+from .plans import (
+    CommitPlan,
+    add_findings,
+    add_gained,
+    add_report,
+    group_of_key,
+    plan_failed_comparison,
+    unique_changes,
+)
 from .validation import Validation
 
 PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
@@ -30,12 +38,12 @@ async def observe_queries(plan: CommitPlan, validation: Validation | None) -> tu
 
     It comes before the locks, so that a transaction that has already lost holds up no others.
     """
-    if validation is None or plan.has_lost:
+    if validation is None or plan.comparisons_fail:
         return plan, prepare_attempt
     if await validation.observe():
         return plan, partial(prepare_and_confirm, validation)
-    plan.has_lost = True
-    return plan if plan.has_otherwise or plan.is_read_only else plan_loss(plan), prepare_attempt
+    plan.comparisons_fail = True
+    return plan if plan.has_otherwise or plan.is_read_only else plan_failed_comparison(plan), prepare_attempt
 
 
 async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
@@ -47,31 +55,31 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     gains_entries = False
     preparations = record_preparations(plan, topology.partitions)
     claiming = AttemptClaims(plan=plan, parts=parts, partitions=topology.partitions)
-    if plan.predicted_claims and not plan.is_ordered:
+    if plan.predicted_claims and not plan.locks_in_order:
         prepared = await claiming.prepare_with_predicted(preparations)
     else:
         prepared = await parts.prepare_all(preparations)
     for each, (name, report) in zip(preparations, prepared, strict=True):
-        if each.share is None:  # it only locks keys, and has no operations to report on
+        if each.operations is None:  # it only locks keys, and has no operations to report on
             continue
         reports[each.group] = report
         gains = bool(report.then.gained or report.otherwise.gained)
         gains_entries |= gains
         if each.group != plan.home:
-            add_report(decide, name, each.share, report)
+            add_report(decide, name, each.operations, report)
             if gains and topology.feature_level >= CHECKED_GRANTS_LEVEL:
                 add_gained(decide, report)
 
     # The home's keys may be waited for only if they come after all locks that the attempt will hold by then.
-    is_home_last = (not preparations or preparations[-1].group < plan.home) and not plan.wanted
+    is_home_last = (not preparations or preparations[-1].group < plan.home) and not plan.wanted_claims
     step.may_wait = plan.may_wait and is_home_last
 
-    if plan.wanted:  # a plain command that needs claims, not a transaction
+    if plan.wanted_claims:  # a plain command that needs claims, not a transaction
         decide.grants.extend(await claiming.claim_for_command(decide.then))
     elif gains_entries or plan.prepares_home:
         if plan.home not in reports:  # only with its report is the branch known
             plan.prepares_home = True
-            own = PartToPrepare(plan.home, TransactionStep.Prepare(), plan.shares[plan.home])
+            own = PartToPrepare(plan.home, TransactionStep.Prepare(), plan.operations_by_group[plan.home])
             reports[plan.home] = (await parts.prepare([own], may_wait=step.may_wait))[0].report
         bind_home(decide, plan, reports[plan.home])
         await claim_for_chosen_branch(decide, plan, reports, claiming)
@@ -101,9 +109,10 @@ def step_without_reports(plan: CommitPlan, parts: AttemptParts) -> TransactionSt
     decide = step.decide
     decide.attempt_anchor_ms = parts.anchor_ms
     decide.fingerprint = plan.fingerprint
-    decide.comparisons_fail = plan.has_lost
-    if plan.shares:
-        decide.then.positions, otherwise_positions = map(encode_positions, plan.shares[plan.home].positions)
+    decide.comparisons_fail = plan.comparisons_fail
+    if plan.operations_by_group:
+        positions = plan.operations_by_group[plan.home].positions
+        decide.then.positions, otherwise_positions = map(encode_positions, positions)
         if otherwise_positions:  # replicas need not check a branch that is absent
             decide.otherwise.positions = otherwise_positions
     return step
@@ -115,17 +124,19 @@ def bind_home(decide: TransactionStep.Decide, plan: CommitPlan, report: Report) 
     The home evaluates its operations again when it decides, and may then accept them: it computes the patches of only
     one branch, its definitions may have changed, and its writes get other versions.
     """
-    add_findings(decide, plan.shares[plan.home], report)
+    add_findings(decide, plan.operations_by_group[plan.home], report)
 
 
 async def claim_for_chosen_branch(
     decide: TransactionStep.Decide, plan: CommitPlan, reports: Mapping[int, Report], claiming: AttemptClaims
 ) -> None:
     """Add the grants of the branch that the comparisons choose, unless a part refuses it."""
-    assert reports.keys() == plan.shares.keys(), "the branch is known only when all partitions have reported"
+    assert reports.keys() == plan.operations_by_group.keys(), (
+        "the branch is known only when all partitions have reported"
+    )
     branch = decide.otherwise if decide.comparisons_fail else decide.then
     if not branch.refusal:
-        gained, lost = unique_changes(plan.shares, reports, is_otherwise=decide.comparisons_fail)
+        gained, lost = unique_changes(plan.operations_by_group, reports, is_otherwise=decide.comparisons_fail)
         decide.grants.extend(await claiming.claim_for_branch(gained, lost, branch))
         granted = {(grant.entry, key) for grant in decide.grants for key in grant.keys}
         is_claimed = all((each.entry, each.key) in granted for each in gained)
@@ -142,18 +153,18 @@ def record_preparations(plan: CommitPlan, partitions: int) -> list[PartToPrepare
     probed: dict[int, list[bytes]] = {}
     for key in plan.probed_keys:
         probed.setdefault(group_of_key(key, partitions), []).append(key)
-    groups = sorted({plan.home, *plan.shares, *probed})
+    groups = sorted({plan.home, *plan.operations_by_group, *probed})
     # The home normally takes no locks, because it evaluates and commits in one command. But that command comes last,
     # so an attempt that waits for its locks must take the home's in their turn if any lock comes after them.
-    has_later_locks = bool(plan.wanted) or plan.home in probed or groups[-1] > plan.home
+    has_later_locks = bool(plan.wanted_claims) or plan.home in probed or groups[-1] > plan.home
     # A transaction that is ordered before its decision needs them, so that its keys stay as they were until then.
-    locks_home = plan.prepares_home or plan.is_ordered_early or (plan.is_ordered and has_later_locks)
+    locks_home = plan.prepares_home or plan.is_ordered_early or (plan.locks_in_order and has_later_locks)
     if not (locks_home and plan.keys):
         groups.remove(plan.home)
     preparations = []
     for group in groups:
         prepare = TransactionStep.Prepare(read_keys=probed.get(group))
-        if group == plan.home and not plan.shares:
+        if group == plan.home and not plan.operations_by_group:
             prepare.written_keys.extend(plan.keys)
-        preparations.append(PartToPrepare(group, prepare, plan.shares.get(group)))
+        preparations.append(PartToPrepare(group, prepare, plan.operations_by_group.get(group)))
     return preparations

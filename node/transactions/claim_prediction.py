@@ -66,8 +66,8 @@ class ClaimPredictor:
         return None
 
     def _predict(self, plan: CommitPlan, outline: Outline) -> Sliced[None]:
-        for group, share in plan.shares.items():
-            for operation in possible_inserts(parse_operations(share.operations)):
+        for group, own in plan.operations_by_group.items():
+            for operation in possible_inserts(parse_operations(own.encoded)):
                 _, key, operand = operation
                 yield ROW_WORK
                 if not outline.unique_names_by_prefix.on_key(key):

@@ -51,7 +51,7 @@ class AttemptClaims:
 
         No decision lists a part whose claims turn out to be wrong, so it is aborted.
         """
-        assert not self._plan.is_ordered, "it could later wait for a claim that precedes the predicted ones"
+        assert not self._plan.locks_in_order, "it could later wait for a claim that precedes the predicted ones"
         predicted = self._plan.predicted_claims
         chunks = self._chunks(predicted)
         claims = [preparation_of(group, entries, predicted) for entries, group in chunks.items()]
@@ -80,11 +80,11 @@ class AttemptClaims:
 
     async def claim_for_command(self, branch: Branch) -> list[Grant]:
         """Add the claims of a command that is no transaction. Its home refuses the operations that would duplicate."""
-        wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted.items(), GRANTS_MAX)}
+        wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted_claims.items(), GRANTS_MAX)}
         await self._lock(wanted)
         holders = await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects]))
         # A grant without keys makes the home refuse the operations beyond the limit, instead of asking again.
-        grants = [Grant(entry=entry) for entry in self._plan.wanted if entry not in wanted]
+        grants = [Grant(entry=entry) for entry in self._plan.wanted_claims if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
             self._plan.probed_claims[entry] = ProbedClaim(self._stored[entry], holders.get(entry, []))

@@ -39,7 +39,7 @@ from ..statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is
 from .attempts import PrepareAttempt, observe_queries
 from .claim_prediction import ClaimPredictor
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
-from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
+from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_failed_comparison
 from .shared_claims import SharedClaims, sharing_sets
 from .validation import Validation
 
@@ -210,13 +210,13 @@ class Coordinator:
         """Let each claim name just those of its keys and `suspects` that have the value. Raises RingholdError."""
         command = Command(self._id_for_claims(), owner=b"")
         wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
-        plan = CommitPlan(home=home, command=command, keys=(), wanted=wanted, suspects=suspects)
+        plan = CommitPlan(home=home, command=command, keys=(), wanted_claims=wanted, suspects=suspects)
         await self._run_in_home(plan, deadline)
         return plan.probed_claims
 
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
         """Run a command whose results all come from its home, because its other parts are only claims."""
-        if len(plan.wanted) <= SMALL_COMMAND_CLAIMS_MAX:
+        if len(plan.wanted_claims) <= SMALL_COMMAND_CLAIMS_MAX:
             decided = await self._decide(plan, deadline)
             await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
             return decided.applied
@@ -241,7 +241,7 @@ class Coordinator:
 
     async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
         """Make attempts until the request has a final verdict."""
-        if plan.shares:
+        if plan.operations_by_group:
             await self._predictor.predict(plan)
         in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
         if not in_use.keys().isdisjoint(keys):
@@ -251,7 +251,7 @@ class Coordinator:
         try:
             while True:
                 if plan.conflicts and await self._has_lost(plan, deadline):
-                    plan = plan_loss(plan)
+                    plan = plan_failed_comparison(plan)
                 plan, prepare = await observe_queries(plan, validation)
                 began_at = self._router.clock.now()
                 try:
@@ -271,11 +271,11 @@ class Coordinator:
                     del in_use[key]
 
     async def _has_lost(self, plan: CommitPlan, deadline: float) -> bool:
-        """Whether one of `plan.conditions` fails. Its read waits for the transaction that is changing the record."""
+        """Whether one of `plan.optimistic_conditions` fails. Its read waits for the transaction that is changing the record."""
         partitions = self._topology().partitions
         # The home comes first: it has written records, which change more often than those that are only read.
         by_group: dict[int, list[tuple[bytes, Condition]]] = {plan.home: []}
-        for key, condition in plan.conditions:
+        for key, condition in plan.optimistic_conditions:
             by_group.setdefault(group_of_key(key, partitions), []).append((key, condition))
         for group, conditions in by_group.items():
             while conditions:

@@ -40,11 +40,11 @@ class TryAgain(Exception):
 
 
 class PartToPrepare(msgspec.Struct, frozen=True):
-    """A part to prepare. `prepare` has what it locks besides the keys of its `share`."""
+    """A part to prepare. `prepare` has what it locks besides the keys of its `operations`."""
 
     group: int
     prepare: TransactionStep.Prepare
-    share: PartitionOperations | None = None
+    operations: PartitionOperations | None = None
 
 
 class Prepared(NamedTuple):
@@ -95,7 +95,7 @@ class AttemptParts:
         """
         groups = [each.group for each in preparations]
         assert groups == sorted(groups), "two attempts could wait for each other"
-        if not self._plan.is_ordered:
+        if not self._plan.locks_in_order:
             is_only_lock = len(preparations) == 1 and not self._prepares
             return await self.prepare(preparations, may_wait=is_only_lock and self._plan.may_wait)
         return [(await self.prepare([each], may_wait=True))[0] for each in preparations]
@@ -131,7 +131,7 @@ class AttemptParts:
         return [Prepared(name, report_in(each)) for name, each in applied]
 
     def _command(self, preparation: PartToPrepare, may_wait: bool) -> Command:
-        plan, share = self._plan, preparation.share
+        plan, own = self._plan, preparation.operations
         step = TransactionStep(attempt=self.attempt, may_wait=may_wait, is_read_only=plan.is_read_only)
         prepare = step.prepare
         prepare.CopyFrom(preparation.prepare)
@@ -140,11 +140,11 @@ class AttemptParts:
         prepare.is_ordered_early = plan.is_ordered_early
         self._count += 1
         command = Command(part_id(self.attempt, self._count), owner=plan.command.owner, step=step)
-        if share is None:
+        if own is None:
             command.operation_count = len(prepare.claims) + len(prepare.probes) + len(prepare.written_keys)
         else:
-            command.operations, command.operation_count = share.operations, share.operation_count
-            command.has_patches = share.has_patches
+            command.operations, command.operation_count = own.encoded, own.operation_count
+            command.has_patches = own.has_patches
         return command
 
 

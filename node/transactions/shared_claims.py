@@ -33,10 +33,12 @@ class SharedClaims:
     """
 
     def __init__(self, *, plans: Sequence[CommitPlan], request_id: bytes, clock: Clock, until: float) -> None:
-        wanted = {entry: keys for plan in plans for entry, keys in plan.wanted.items()}
-        assert len(wanted) == sum(len(plan.wanted) for plan in plans), "two commands would get one value"
+        wanted = {entry: keys for plan in plans for entry, keys in plan.wanted_claims.items()}
+        assert len(wanted) == sum(len(plan.wanted_claims) for plan in plans), "two commands would get one value"
         command = Command(request_id, owner=plans[0].command.owner)
-        self.plan = CommitPlan(home=plans[0].home, command=command, keys=(), wanted=wanted, is_shared=True)
+        self.plan = CommitPlan(
+            home=plans[0].home, command=command, keys=(), wanted_claims=wanted, claims_for_batch=True
+        )
         self.until = until
         for plan in (self.plan, *plans):
             plan.shared_until = until
@@ -68,7 +70,7 @@ class SharedClaims:
         if not self._is_committed:
             raise given_up()
         step = step_without_reports(plan, parts)
-        step.decide.grants.extend([self._grants[entry] for entry in plan.wanted])
+        step.decide.grants.extend([self._grants[entry] for entry in plan.wanted_claims])
         return msgspec.structs.replace(plan.command, step=step)
 
     async def _lock_records(self, plan: CommitPlan, parts: AttemptParts) -> None:
@@ -92,15 +94,19 @@ def sharing_sets(plans: Sequence[CommitPlan], partitions: int) -> list[list[int]
     taken: set[bytes] = set()
     room = 0
     for position, plan in enumerate(plans):
-        if plan.shares or not 0 < len(plan.wanted) <= GRANTS_MAX or not taken.isdisjoint(plan.wanted):
+        if (
+            plan.operations_by_group
+            or not 0 < len(plan.wanted_claims) <= GRANTS_MAX
+            or not taken.isdisjoint(plan.wanted_claims)
+        ):
             alone.append(position)
             continue
-        if len(plan.wanted) > room:
+        if len(plan.wanted_claims) > room:
             sets.append([])
             room = GRANTS_MAX
         sets[-1].append(position)
-        room -= len(plan.wanted)
-        taken.update(plan.wanted)
+        room -= len(plan.wanted_claims)
+        taken.update(plan.wanted_claims)
     shared = []
     for positions in sets:
         if len(positions) > 1 and saved_steps((plans[at] for at in positions), partitions) >= SAVED_STEPS_MIN:
@@ -112,6 +118,6 @@ def sharing_sets(plans: Sequence[CommitPlan], partitions: int) -> list[list[int]
 
 def saved_steps(plans: Iterable[CommitPlan], partitions: int) -> int:
     """The steps that sharing saves. A part of claims takes two; sharing adds one per command, and one decision."""
-    groups = [{group_of_claim(entry, partitions) for entry in plan.wanted} for plan in plans]
+    groups = [{group_of_claim(entry, partitions) for entry in plan.wanted_claims} for plan in plans]
     saved_parts = sum(map(len, groups)) - len(set().union(*groups))
     return 2 * saved_parts - len(groups) - 1

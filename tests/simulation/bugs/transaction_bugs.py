@@ -193,10 +193,10 @@ def refused_branch_commits_without_claims() -> Iterator[None]:
         decide.comparisons_fail |= report.comparisons_fail
 
     def claim_nothing_if_refused(original: Any) -> Any:
-        def unique_changes(shares: Any, reports: Any, *, is_otherwise: bool) -> Any:
+        def unique_changes(operations: Any, reports: Any, *, is_otherwise: bool) -> Any:
             if any((each.otherwise if is_otherwise else each.then).refusal for each in reports.values()):
                 return [], set()
-            return original(shares, reports, is_otherwise=is_otherwise)
+            return original(operations, reports, is_otherwise=is_otherwise)
 
         return unique_changes
 

@@ -161,5 +161,5 @@ async def test_cancelled_batches_leave_no_locks_and_no_turns() -> None:
 def test_commands_share_if_that_saves_steps_and_their_values_differ(entries: Any, expected: Any) -> None:
     """An attempt has at most as many claims as one command may."""
     wanted = [{b"%d" % number: [b"k"] for number in each} for each in entries]
-    plans = [CommitPlan(home=1, command=Command(b"id"), keys=[b"k"], wanted=each) for each in wanted]
+    plans = [CommitPlan(home=1, command=Command(b"id"), keys=[b"k"], wanted_claims=each) for each in wanted]
     assert sharing_sets(plans, PARTITIONS) == expected
