@@ -27,7 +27,7 @@ from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
 from . import porcupine
 from .disk import faulty_disk
-from .faults import FAULTS, GRPC_PORT, HTTP_PORT, LINK_FAULTS, Cluster, Machine
+from .faults import FAULTS, GRPC_PORT, HTTP_PORT, LINK_FAULTS, ChaosCluster, Machine
 from .network import Host, Network, enter_namespaces
 from .readers import Readers, running_readers
 from .transactions import CLIENTS, Transactions, running_transactions
@@ -99,7 +99,7 @@ def effect_of(fault: str, clients: Clients, begin: float, end: float) -> Effect:
     )
 
 
-def cluster_of(folder: Path, count: int, arguments: Sequence[str], *, with_tls: bool) -> Cluster:
+def cluster_of(folder: Path, count: int, arguments: Sequence[str], *, with_tls: bool) -> ChaosCluster:
     """The hosts and nodes of a new cluster. The nodes are not started."""
     network = Network()
     hosts = [network.add_host(f"node-{number + 1}") for number in range(count)]
@@ -118,7 +118,7 @@ def cluster_of(folder: Path, count: int, arguments: Sequence[str], *, with_tls: 
         )
         for host in hosts
     ]
-    return Cluster(network, [Machine(host, node) for host, node in zip(hosts, nodes, strict=True)])
+    return ChaosCluster(network, [Machine(host, node) for host, node in zip(hosts, nodes, strict=True)])
 
 
 def create_certificates(folder: Path, hosts: Sequence[Host]) -> Path:
@@ -138,7 +138,7 @@ def wait_for_direct_connections(nodes: Sequence[NodeProcess]) -> None:
     )
 
 
-def run_fault(name: str, cluster: Cluster, clients: Clients, seconds: float) -> Effect:
+def run_fault(name: str, cluster: ChaosCluster, clients: Clients, seconds: float) -> Effect:
     """Raises AssertionError if an operation fails under a fault of the network."""
     begin = time.monotonic()
     with FAULTS[name](cluster):
@@ -151,7 +151,7 @@ def run_fault(name: str, cluster: Cluster, clients: Clients, seconds: float) -> 
     return effect
 
 
-def run_strangers(cluster: Cluster, clients: Clients, seconds: float) -> Effect:
+def run_strangers(cluster: ChaosCluster, clients: Clients, seconds: float) -> Effect:
     """Let strangers attack all ports. Raises AssertionError if an operation fails."""
     addresses = [address for machine in cluster.machines for address in (machine.node.grpc, machine.node.http)]
     command = [sys.executable, "-m", "chaos.strangers", "--seconds", str(seconds), *addresses]

@@ -32,7 +32,7 @@ class Machine:
 
 
 @dataclass(frozen=True)
-class Cluster:
+class ChaosCluster:
     """The machines and the network between them. The first machine is the one that fails."""
 
     network: Network
@@ -47,40 +47,40 @@ class Cluster:
         return [machine.host for machine in self.machines]
 
 
-Fault: TypeAlias = Callable[[Cluster], AbstractContextManager[None]]
+Fault: TypeAlias = Callable[[ChaosCluster], AbstractContextManager[None]]
 
 
-def cut_link(cluster: Cluster) -> AbstractContextManager[None]:
+def cut_link(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """Two nodes don't reach each other. All others reach both."""
     return cluster.network.cut(cluster.hosts[:1], cluster.hosts[1:2])
 
 
-def cut_outgoing(cluster: Cluster) -> AbstractContextManager[None]:
+def cut_outgoing(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """One node receives from another, which receives nothing from it."""
     return cluster.network.cut_one_way(cluster.hosts[:1], cluster.hosts[1:2])
 
 
-def isolate(cluster: Cluster) -> AbstractContextManager[None]:
+def isolate(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """One node reaches no other. Clients reach all of them."""
     return cluster.network.cut(cluster.hosts[:1], cluster.hosts[1:])
 
 
-def silence(cluster: Cluster) -> AbstractContextManager[None]:
+def silence(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """The others receive nothing from one node, which receives everything."""
     return cluster.network.cut_one_way(cluster.hosts[:1], cluster.hosts[1:])
 
 
-def bridge(cluster: Cluster) -> AbstractContextManager[None]:
+def bridge(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """Two halves that only the node in the middle connects. With three nodes, this is a cut link."""
     half = len(cluster.hosts) // 2
     return cluster.network.cut(cluster.hosts[:half], cluster.hosts[-half:])
 
 
-def port_rules(cluster: Cluster, port: int, *action: str) -> list[tuple[str, ...]]:
+def port_rules(cluster: ChaosCluster, port: int, *action: str) -> list[tuple[str, ...]]:
     return [rule for other in cluster.hosts[1:] for rule in rules_for_port(cluster.first.host, other, port, *action)]
 
 
-def websocket_rules(cluster: Cluster, count: int, *action: str) -> list[tuple[str, ...]]:
+def websocket_rules(cluster: ChaosCluster, count: int, *action: str) -> list[tuple[str, ...]]:
     """Rules for the busiest connections to each other node. Gossip uses the same port, but sends far fewer packets."""
     host = cluster.first.host
     ports = [
@@ -89,7 +89,7 @@ def websocket_rules(cluster: Cluster, count: int, *action: str) -> list[tuple[st
     return [rule for other, port in ports for rule in rules_for_port(host, other, port, *action)]
 
 
-def cut_port(cluster: Cluster, port: int) -> AbstractContextManager[None]:
+def cut_port(cluster: ChaosCluster, port: int) -> AbstractContextManager[None]:
     """Nothing passes on this port between one node and the others. Clients reach it."""
     return routing_rules(port_rules(cluster, port, "blackhole"))
 
@@ -99,7 +99,7 @@ def is_leading(node: NodeProcess) -> bool:
 
 
 @contextmanager
-def cut_grpc(cluster: Cluster) -> Iterator[None]:
+def cut_grpc(cluster: ChaosCluster) -> Iterator[None]:
     """The gRPC port is cut between one node and the others, at least until that node has lost its leaderships.
 
     The port carries only empty tethers, so nothing happens until a ping fails, which takes longer than a short fault.
@@ -111,12 +111,12 @@ def cut_grpc(cluster: Cluster) -> Iterator[None]:
         wait_until(lambda: not is_leading(node), "the node has lost its leaderships")
 
 
-def silence_raft(cluster: Cluster) -> AbstractContextManager[None]:
+def silence_raft(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """The Raft WebSockets of one node carry nothing. New ones work, once the keepalive has closed these."""
     return routing_rules(websocket_rules(cluster, 1, "blackhole"))
 
 
-def cut_gossip(cluster: Cluster) -> AbstractContextManager[None]:
+def cut_gossip(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """Only its WebSockets pass on the HTTP port between one node and the others."""
     return routing_rules(
         [*port_rules(cluster, HTTP_PORT, "blackhole"), *websocket_rules(cluster, WEBSOCKETS, "lookup", "main")]
@@ -124,7 +124,7 @@ def cut_gossip(cluster: Cluster) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def flap(cluster: Cluster, down_s: float, up_s: float) -> Iterator[None]:
+def flap(cluster: ChaosCluster, down_s: float, up_s: float) -> Iterator[None]:
     """One node is isolated and connected again, all the time."""
     ended = threading.Event()
 
@@ -143,7 +143,7 @@ def flap(cluster: Cluster, down_s: float, up_s: float) -> Iterator[None]:
 
 
 @contextmanager
-def kill(cluster: Cluster) -> Iterator[None]:
+def kill(cluster: ChaosCluster) -> Iterator[None]:
     """One node is killed, and restarted at the end."""
     cluster.first.node.kill()
     try:
@@ -153,7 +153,7 @@ def kill(cluster: Cluster) -> Iterator[None]:
 
 
 @contextmanager
-def pause(cluster: Cluster) -> Iterator[None]:
+def pause(cluster: ChaosCluster) -> Iterator[None]:
     """One process hangs. Its host still accepts connections."""
     cluster.first.node.signal(SIGSTOP)
     try:
@@ -162,13 +162,13 @@ def pause(cluster: Cluster) -> Iterator[None]:
         cluster.first.node.signal(SIGCONT)
 
 
-def slow_sync(cluster: Cluster) -> AbstractContextManager[None]:
+def slow_sync(cluster: ChaosCluster) -> AbstractContextManager[None]:
     """Each sync of one node takes two seconds."""
     return sync_fault(cluster.first.node, SLOW_SYNC)
 
 
 @contextmanager
-def failing_sync(cluster: Cluster) -> Iterator[None]:
+def failing_sync(cluster: ChaosCluster) -> Iterator[None]:
     """The syncs of one node fail. It must stop, and is restarted at the end."""
     node = cluster.first.node
     with sync_fault(node, FAILING_SYNC):
@@ -178,7 +178,7 @@ def failing_sync(cluster: Cluster) -> Iterator[None]:
 
 
 @contextmanager
-def full_disk(cluster: Cluster) -> Iterator[None]:
+def full_disk(cluster: ChaosCluster) -> Iterator[None]:
     """The disk of one node has less space than its reserve. Those of the others are large."""
     node = cluster.first.node
     with filled(node):
@@ -187,7 +187,7 @@ def full_disk(cluster: Cluster) -> Iterator[None]:
 
 
 @contextmanager
-def change_address(cluster: Cluster) -> Iterator[None]:
+def change_address(cluster: ChaosCluster) -> Iterator[None]:
     """One node is killed and restarted with a new address, which it keeps."""
     machine = cluster.first
     machine.node.kill()

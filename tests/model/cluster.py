@@ -52,7 +52,7 @@ def replaced(name: str, value: Any, package: str = "ringhold.") -> Iterator[None
         yield
 
 
-class Cluster:
+class ModelCluster:
     """`failures` has violated invariants, and what has stopped a node or escaped a handler. `served` counts calls."""
 
     def __init__(self, world: World) -> None:
@@ -129,7 +129,7 @@ async def client_of(
     nodes: int = 1, seed: int = 0, *, diagnostics: bool = False, **limits: int
 ) -> AsyncIterator[AsyncClient]:
     """The client of a new cluster, for a test that runs under virtual time."""
-    cluster = Cluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
+    cluster = ModelCluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
     with cluster.installed():
         await cluster.start()
         async with cluster.client(diagnostics=diagnostics) as client:
@@ -177,7 +177,7 @@ def without_anchors(path: str, encoded: bytes) -> bytes:
 class Channel:
     """What the client uses of `grpc.aio.Channel`."""
 
-    def __init__(self, cluster: Cluster, machine: Machine, fronts: dict[str, GrpcMethod]) -> None:
+    def __init__(self, cluster: ModelCluster, machine: Machine, fronts: dict[str, GrpcMethod]) -> None:
         self._cluster = cluster
         self._machine = machine
         self._fronts = fronts

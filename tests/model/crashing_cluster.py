@@ -12,11 +12,11 @@ from simulation.world.machines import PARTITIONS, Machine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
-from .cluster import CallContext, Channel, Cluster, rpc_error
+from .cluster import CallContext, Channel, ModelCluster, rpc_error
 from .worlds import World
 
 
-class CrashingCluster(Cluster):
+class CrashingCluster(ModelCluster):
     gateway: Machine | None = None
     """If set, all new connections lead to this node."""
 

@@ -14,7 +14,7 @@ from .aggregate_calls import Aggregate
 from .backup_calls import ChangeMode, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
-from .cluster import Cluster
+from .cluster import ModelCluster
 from .guarded_calls import Tally
 from .patch_calls import DeleteQuery, PatchFirst, PatchMatches
 from .planned_calls import PLANNED_CALLS
@@ -148,7 +148,7 @@ class Run:
 class Driver:
     """Makes the calls of a run, and notes their results. It knows nothing of the model."""
 
-    def __init__(self, world: World, cluster: Cluster) -> None:
+    def __init__(self, world: World, cluster: ModelCluster) -> None:
         self._world = world
         self._cluster = cluster
         self._session = Session(cluster.client())
@@ -211,7 +211,7 @@ class Driver:
 
 def run_steps(world: World, steps: Sequence[Step]) -> Run:
     async def live() -> Run:
-        cluster = Cluster(world)
+        cluster = ModelCluster(world)
         with cluster.installed():
             await cluster.start()
             return await Driver(world, cluster).run(steps)

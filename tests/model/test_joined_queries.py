@@ -17,7 +17,7 @@ from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.query.execution.scatter_gather import ScatterGather
 
-from .cluster import Cluster, World
+from .cluster import ModelCluster, World
 
 pytestmark = pytest.mark.long
 
@@ -27,7 +27,7 @@ VALUES = [*TEXTS, "a\0", 'q"', 5, 0, -1, 1, 77]
 
 @asynccontextmanager
 async def shop(fields=("v",), nodes=3, **config):
-    cluster = Cluster(World(1, nodes, has_slow_disks=False, limits={}, constants={}, client=config))
+    cluster = ModelCluster(World(1, nodes, has_slow_disks=False, limits={}, constants={}, client=config))
     with cluster.installed():
         await cluster.start()
         async with cluster.client() as client:

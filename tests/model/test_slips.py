@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from model.cluster import Cluster, client_of
+from model.cluster import ModelCluster, client_of
 from model.worlds import World
 from support.virtual_time import virtual_time
 
@@ -161,7 +161,7 @@ def rows_of(table: str) -> list[tuple[str, str]]:
 
 @asynccontextmanager
 async def cluster_with_players():
-    cluster = Cluster(World(0, 1, has_slow_disks=False, limits={}, constants={}, client={}))
+    cluster = ModelCluster(World(0, 1, has_slow_disks=False, limits={}, constants={}, client={}))
     with cluster.installed():
         await cluster.start()
         async with cluster.client() as client:

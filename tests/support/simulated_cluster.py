@@ -41,7 +41,7 @@ class UsedDevice(FakeDevice):
         return DiskSpace(self.free_bytes, self.total_bytes)
 
 
-class Cluster:
+class SimulatedCluster:
     """Simulated machines that form a cluster. A node whose storage fails crashes, as its process would."""
 
     def __init__(self, count: int, checker: InvariantChecker) -> None:
@@ -95,13 +95,13 @@ async def cluster(
     *,
     level: int = FEATURE_LEVEL,
     violates: str | None = None,
-) -> AsyncIterator[Cluster]:
+) -> AsyncIterator[SimulatedCluster]:
     """A running cluster in which each node leads the groups that prefer it. `sizes`: of the disks.
 
     A violated invariant fails the test. One that does damage on purpose gives the pattern of what that `violates`.
     """
     with asserting_invariants(violates) as checker:
-        made = Cluster(count, checker)
+        made = SimulatedCluster(count, checker)
         made.machines[0].environment.releases.choose = lambda _: level
         for number in without_leases:
             made.machines[number].reads = "quorum"

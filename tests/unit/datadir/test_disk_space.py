@@ -6,7 +6,7 @@ from contextlib import aclosing, suppress
 import pytest
 from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.scrapes import scrape
-from support.simulated_cluster import DEADLINE_S, Cluster, cluster, put, remove, value_of
+from support.simulated_cluster import DEADLINE_S, SimulatedCluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.cli.views.cluster import notes
@@ -273,7 +273,7 @@ async def test_metrics_of_damaged_replicas_and_scrubs() -> None:
         assert "ringhold_scrub_age_seconds 0.0" in shown
 
 
-async def fill(made: Cluster, count: int) -> int:
+async def fill(made: SimulatedCluster, count: int) -> int:
     """Store records of 50 kB, with pauses, until a Set is refused. Returns how many were stored, `count` at most."""
     for number in range(count):
         try:
@@ -352,7 +352,7 @@ async def test_deleting_records_frees_a_small_disk(monkeypatch: pytest.MonkeyPat
         assert made.failures == []
 
 
-def has_same_records(made: Cluster) -> bool:
+def has_same_records(made: SimulatedCluster) -> bool:
     """Whether all replicas of each partition have applied the same entries."""
     applied = [made.node(number).replication._applier.state_machines for number in range(3)]
     groups = made.node(0).groups.group_ids

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from simulation.world.machines import DISK_RESERVE_BYTES
-from support.simulated_cluster import DEADLINE_S, Cluster, cluster, put, remove, value_of
+from support.simulated_cluster import DEADLINE_S, SimulatedCluster, cluster, put, remove, value_of
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import RingholdError
@@ -22,7 +22,7 @@ SHORT, FOR_DELETES, NOTHING = DISK_RESERVE_BYTES - 1, DISK_RESERVE_BYTES // 5, 0
 """Free bytes: below the reserve, in its last quarter, and none."""
 
 
-async def leave_free(made: Cluster, *free_bytes: int) -> None:
+async def leave_free(made: SimulatedCluster, *free_bytes: int) -> None:
     for machine, free in zip(made.machines, free_bytes, strict=True):
         machine.device.free_bytes = free
     await pass_time(3)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from simulation.world.machines import PARTITIONS
 from support.scrapes import samples_of
-from support.simulated_cluster import Cluster, cluster, put
+from support.simulated_cluster import SimulatedCluster, cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
@@ -17,7 +17,7 @@ GET = "ringhold.v1.KV/Get"
 NOTICED_S = 4.0
 
 
-async def partitions_seen_by(made: Cluster, number: int) -> tuple[float, float]:
+async def partitions_seen_by(made: SimulatedCluster, number: int) -> tuple[float, float]:
     """The leaderless and the under-replicated ones."""
     samples = await samples_of(made.machines[number])
     return samples["partitions_leaderless"], samples["partitions_under_replicated"]
