@@ -1,15 +1,17 @@
 """Coalesces concurrent equality lookups at a gateway into one query, so that callers with any client benefit.
 
-Each lookup has already passed admission, permissions and rate limits. See docs/internals/query-execution.md.
+A *lookup* asks for the first page of the records with one value. It costs a request to every leader, and so does a
+query for many values. Lookups that differ only in their value have the same *shape*. While a request of a shape is in
+flight, further lookups collect in a *lookup group* (no Raft group). The caller that opened the group is its *sender*:
+it closes the group, runs one query for all values, and divides the response. The other callers wait for their parts.
+The query begins after each of them has arrived, so it is as fresh as a query of their own would be (P4).
 
-Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
-`find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string,
-an integer or a UUID. The index must not be unique or partial, and may convert its first field only for a `query` for
-numbers or UUIDs. Only calls of one user with the same readable prefixes are coalesced, and a `query` only if the user
-may read all keys. Clients leave the coalescing to the gateway if the user has a rate limit or may not read all keys.
+Coalescing is only an optimization. A caller that gets no part runs its own request *alone*. That happens if the
+response is incomplete, the field holds an array, the sender is slow or cancelled, or the query fails with anything but
+OVERLOADED. The first lookup of a shape also runs alone, and its response shows whether the shape may be coalesced.
 
-Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
-cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/coalescing.py has the timing.
+Each lookup has already passed admission, permissions and rate limits. In api/_internal/wire/, coalescing.py has the
+timing, and coalesced_pages.py says which requests are lookups. See docs/internals/query-execution.md.
 """
 
 import asyncio
@@ -30,33 +32,10 @@ from ...runtime.event_loop import next_iteration
 from .pipeline_types import QueryContext, QuerySelection
 
 Answer: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
+"""Runs a request, given its deadline and its user, and returns the response."""
 
-
-def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
-    """Whether lookups like this one may be coalesced.
-
-    Not if one leader can answer, or if the index serves only some values. A unique value needs its claim (P19).
-    """
-    plan, definition = selection.plan, selection.plan.definition
-    if definition is not None and (definition.unique or definition.filter is not None):
-        return False
-    if definition is not None and definition.fields[0].conversion is not None and _may_share_entries(selection):
-        return False
-    if definition is not None and 0 in definition.descending:  # clients compare the stored values with their own
-        return False
-    is_enabled = context.topology.feature_level >= SELECTION_LEVEL
-    is_allowed = context.sees_all or selection.criteria_prefix is None
-    return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
-
-
-def _may_share_entries(selection: QuerySelection) -> bool:
-    """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
-    wanted = selection.plan.spec.test.filter
-    is_find = selection.criteria_prefix is None
-    if is_find or wanted is None or not isinstance(wanted.root, Compare | OneOf):
-        return True
-    operands = wanted.root.operands if isinstance(wanted.root, OneOf) else (wanted.root.operand,)
-    return any(isinstance(each.value, str) for each in operands)
+Ask: TypeAlias = Callable[[Any], Awaitable[Any]]
+"""An `Answer` with the deadline and the user of one caller."""
 
 
 class LookupCoalescer:
@@ -69,59 +48,56 @@ class LookupCoalescer:
         self._shapes: dict[Hashable, CoalescingState] = {}
 
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
-        """Answer a GetByIndex or a Query through `answer`, alone or coalesced with others. Raises as `answer`."""
+        """Answer a GetByIndex or a Query through `answer`, alone or coalesced with others. Raises as `answer`.
+
+        Only calls of one user with the same readable prefixes are coalesced. A response's `join_offer` invites the
+        client to coalesce such lookups itself. It is withdrawn if the gateway must see each request, as for a user
+        with a rate limit.
+        """
+
+        def ask(asked: Any) -> Awaitable[Any]:
+            return answer(asked, deadline, user)
+
         lookup = lookup_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
         if lookup is None:
             response = await answer(request, deadline, user)
+        elif (shape := self._shapes.get(lookup.shape)) is None or shape.suspended_for:
+            response = await self._ask_alone(lookup, ask)  # the shape is new, or coalescing it has lately not paid
         else:
-            response = await self._page_of(lookup, lambda asked: answer(asked, deadline, user), deadline)
-        if not response.offers_shares:  # such as a user with a rate limit, for which each request must count
+            woken = asyncio.Event()
+            lookup.wake = woken.set
+            timeout_s = deadline - self._clock.now()
+            if shape.try_add(lookup, timeout_s):
+                await _wait(woken, shape.patience_s(timeout_s))  # for the sender of the group that it has joined
+                response = await self._own_part(lookup, ask)
+            else:
+                response = await self._send(shape, lookup, ask, woken, timeout_s)
+        if not response.offers_shares:
             response.ClearField("join_offer")
         return response
 
-    async def _page_of(self, lookup: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]], deadline: float) -> Any:
-        """Join an open group of lookups, or open one and ask for all its members. Without its answer, ask alone."""
-        shape = self._shapes.get(lookup.shape)
-        if shape is None or shape.suspended_for:
-            return await self._alone(lookup, ask)
-        woken = asyncio.Event()
-        lookup.wake = woken.set
-        timeout_s = deadline - self._clock.now()
-        if shape.try_add(lookup, timeout_s):
-            await _wait(woken, shape.patience_s(timeout_s))
-        else:
-            is_busy, lookup_group = shape.is_busy, shape.new_group(lookup, timeout_s)
-            try:
-                if is_busy:
-                    await next_iteration()
-                if lookup_group.should_collect:
-                    woken.clear()
-                    await _wait(woken, lookup_group.collecting_s())
-                if len(lookups := lookup_group.close()) == 1:
-                    return await self._alone(lookup, ask)
-                await self._ask_for(lookup_group, lookups, ask)
-            finally:
-                lookup_group.end()
-        if lookup.refusal is not None:
-            raise lookup.refusal
-        if lookup.answer is None:
-            try:
-                return await self._alone(lookup, ask)
-            except TRANSIENT_ERRORS:
-                if lookup.answer is None:  # else the coalesced answer arrived while the request of its own failed
-                    raise
-        self.joined += 1
-        return _filled(lookup, *lookup.answer)
+    async def _send(
+        self, shape: CoalescingState, lookup: CoalescedLookup, ask: Ask, woken: asyncio.Event, timeout_s: float
+    ) -> Any:
+        """Open a group, let other lookups join it, and run one query for all. Returns the sender's own response."""
+        expects_others = shape.is_busy  # read first, because the new group makes the shape busy
+        lookup_group = shape.new_group(lookup, timeout_s)
+        try:
+            if expects_others:
+                await next_iteration()  # the lookups that have arrived with this one join now
+            if lookup_group.should_collect:
+                woken.clear()
+                await _wait(woken, lookup_group.collecting_s())
+            lookups = lookup_group.close()
+            if len(lookups) == 1:
+                return await self._ask_alone(lookup, ask)
+            await self._ask_for_all(lookup_group, lookups, ask)
+        finally:
+            lookup_group.end()  # wakes the callers that wait
+        return await self._own_part(lookup, ask)
 
-    async def _alone(self, lookup: CoalescedLookup, ask: Callable[[Any], Awaitable[Any]]) -> Any:
-        response = await ask(lookup.request)
-        if response.join_offer or lookup.shape in self._shapes:  # a unique lookup is never coalesced
-            observe(self._shapes, lookup, response, _items_in(lookup, response))
-        return response
-
-    async def _ask_for(
-        self, lookup_group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Callable[[Any], Awaitable[Any]]
-    ) -> None:
+    async def _ask_for_all(self, lookup_group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Ask) -> None:
+        """Run the query of a group. Afterwards each lookup has an `answer`, a `refusal` (OVERLOADED), or neither."""
         try:
             response = await ask(coalesced_request(lookups, self._limits.page_items_max))
         except RingholdError as error:
@@ -131,8 +107,29 @@ class LookupCoalescer:
         else:
             lookup_group.accept(response, _items_in(lookups[0], response))
 
+    async def _own_part(self, lookup: CoalescedLookup, ask: Ask) -> Any:
+        """Return a lookup's part of the response to its group. If it has none, ask alone."""
+        if lookup.refusal is not None:
+            raise lookup.refusal
+        if lookup.answer is None:
+            try:
+                return await self._ask_alone(lookup, ask)
+            except TRANSIENT_ERRORS:
+                if lookup.answer is None:  # else the coalesced answer arrived while the request of its own failed
+                    raise
+        self.joined += 1
+        return _filled(lookup, *lookup.answer)
+
+    async def _ask_alone(self, lookup: CoalescedLookup, ask: Ask) -> Any:
+        """Run a lookup's own request. Its response starts, suspends or resumes the coalescing of its shape."""
+        response = await ask(lookup.request)
+        if response.join_offer or lookup.shape in self._shapes:  # `join_offer` is set if `may_be_coalesced`
+            observe(self._shapes, lookup, response, _items_in(lookup, response))
+        return response
+
 
 async def _wait(woken: asyncio.Event, seconds: float) -> None:
+    """Wait until the event is set, but for at most `seconds`."""
     timer = asyncio.get_running_loop().call_later(seconds, woken.set)
     try:
         await woken.wait()
@@ -141,6 +138,7 @@ async def _wait(woken: asyncio.Event, seconds: float) -> None:
 
 
 def _items_in(lookup: CoalescedLookup, response: Any) -> Sequence[Any]:
+    """The matches in a response: stored rows, the records of a Query (which has a `field`), or index matches."""
     if lookup.request.stored_format:
         return matches_in(response.stored)
     messages: Sequence[Any] = response.records if lookup.field else response.matches
@@ -148,6 +146,7 @@ def _items_in(lookup: CoalescedLookup, response: Any) -> Sequence[Any]:
 
 
 def _filled(lookup: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any:
+    """Put items into a response that has none, where `_items_in` would find them."""
     if not lookup.request.stored_format:
         (response.records if lookup.field else response.matches).extend(items)
         return response
@@ -156,3 +155,34 @@ def _filled(lookup: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any
     stored.pairs.extend([pair for pair, _ in items])
     stored.rows.extend([row for _, row in items if row])
     return response
+
+
+def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
+    """Whether lookups like this one may be coalesced, judging by the plan that has served it.
+
+    The lookup must read an index in all partitions. A `query` also needs a user who may read all keys.
+    """
+    plan, definition = selection.plan, selection.plan.definition
+    if definition is not None:
+        if definition.unique:  # a unique value is looked up in its claim (P19)
+            return False
+        if definition.filter is not None:  # a partial index serves only some values
+            return False
+        if definition.fields[0].conversion is not None and _may_share_entries(selection):
+            return False
+        if 0 in definition.descending:  # clients compare the stored values of the first field with their own
+            return False
+    is_enabled = context.topology.feature_level >= SELECTION_LEVEL
+    is_find = selection.criteria_prefix is None
+    is_allowed = context.sees_all or is_find
+    return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
+
+
+def _may_share_entries(selection: QuerySelection) -> bool:
+    """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
+    wanted = selection.plan.spec.test.filter
+    is_find = selection.criteria_prefix is None
+    if is_find or wanted is None or not isinstance(wanted.root, Compare | OneOf):
+        return True
+    operands = wanted.root.operands if isinstance(wanted.root, OneOf) else (wanted.root.operand,)
+    return any(isinstance(each.value, str) for each in operands)
