@@ -1,11 +1,17 @@
 """Serves GetByIndex, which names its index and selects values in it, and ListIndexes.
 
-`index_page` gets a plan from the planner, reads one page through the pipeline (pipeline.py), and builds the response. A
-*pair* is an index value with a key. A *claim* lists the keys that may hold one value of a unique index.
+The planner has already turned the request into a *plan*: the partitions to ask, and the ranges of the index to read in
+them. `index_page` then takes three steps. It *selects*, which adds the user's permissions to the plan. It *reads* one
+page through the pipeline (pipeline.py). And it *responds* with the matches and a page token.
+
+An index is ordered by *pairs*, each an index value with a record's key. A page token has the pair after which the next
+page begins, and a checksum of the plan, so that it can't continue another query. A request may instead ask for the
+number of matches, in total or by value, which also comes in pages. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Sequence
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,31 +26,33 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
-from ...reading.continued_counts import BY_SCANNING, BY_SORTING
-from ...router.records import fill_record, incomplete_error
+from ...router.records import fill_record
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
-from ...statemachine.query_spec import (
-    NO_INDEX,
-    WHOLE_PAIR,
-    WHOLE_VALUE,
-    CountProgress,
-    Output,
-    PageLimits,
-    QuerySpec,
-    Source,
-)
+from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
 from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
 from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of
 from .coalesced_lookups import may_be_coalesced
 from .counts import count_page
+from .entry_walk import next_entries
 from .key_walk import WalkPosition, is_walk
 from .pipeline import Pipeline
 from .pipeline_types import QueryContext, QuerySelection, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
 from .scatter_gather import ScatterGather
-from .visible_matches import skipping_until
+
+
+class Grouping(NamedTuple):
+    """How a count is divided by index value."""
+
+    fields: int
+    """The number of leading fields that form a counted value, or WHOLE_VALUE, or 0 for a plain total."""
+    shows_last_field: bool
+    """The request fixes all of those fields but the last, so the response shows only that one."""
+
+
+TOTAL = Grouping(0, shows_last_field=False)
 
 
 async def index_page(
@@ -55,33 +63,24 @@ async def index_page(
     user: Permissions | None,
     plan: Plan,
 ) -> kv_pb2.GetByIndexResponse:
-    """One page of the matches that the user may read, or of their count. Raises InvalidRequest, and as `Pipeline`."""
+    """Return one page of the matches that the user may read, or of their count.
+
+    Raises InvalidRequest, and as `Pipeline`.
+    """
+    # Select.
     response = kv_pb2.GetByIndexResponse()
-    fields = len(plan.definition.fields) if plan.definition else 1
-    claimed_by: Sequence[str] = ()
-    claim_names: Sequence[str] = ()
-    if has_claims(plan, topology):
-        claim_names = [request.index, *(each.index for each in request.where)]
-        if not plan.spec.source.ranges and whole_values(request, fields) is not None:
-            claimed_by = claim_names
-        if request.stored_format:
-            response.claims.name = plan.spec.source.index
-            response.claims.fields = fields
-            response.claims.descending.extend(sorted(plan.definition.descending) if plan.definition else ())
-    hides_keys = False
-    if user is not None and not user.allows(Right.READ):
-        plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
-        hides_keys = True
-    selection = QuerySelection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
+    selection = _selection_of(request, plan, topology, user)
+    plan = selection.plan
+    if selection.claim_names and request.stored_format:
+        _describe_claims(response, plan)
     is_count = request.count_only or request.count_by_value
-    context = QueryContext(
-        topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count
-    )
+    explains = request.explain and not is_count
+    context = QueryContext(topology, deadline, user, reading_of(request), request.shares, explains)
     if is_count:
-        selection = _within(selection, request, topology, pipeline.scatter_gather.limits)
-        response.is_within_prefix = bool(request.counted_prefix)
-        await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, context, response)
+        await _count_or_walk(pipeline, request, selection, context, response)
         return response
+
+    # Read.
     checksum = plan_checksum(plan, request.WhichOneof("match") or "", descending=request.descending)
     limit = page_limit(request.limit, pipeline.scatter_gather.limits)
     spec = page_spec(
@@ -90,30 +89,69 @@ async def index_page(
     if request.start_at:
         spec = spec.with_source(bounds=bounds_from(spec.source.bounds, request.start_at, descending=request.descending))
     found = await pipeline.page(selection, spec, context)
+
+    # Respond.
     describe(response, found, plan, topology, checksum)
-    response.is_compound = fields > 1
+    response.is_compound = _field_count(plan) > 1
     if may_be_coalesced(selection, context):
         response.join_offer = b"\x01"  # any non-empty value lets clients coalesce such lookups
     if found.page.more:
         response.next_page_token = page_token.after_page(found.page, checksum)
-    if request.stored_format:
+    if request.stored_format:  # the client decodes the stored rows itself
         fill_stored(response.stored, found.page.matches, with_records=request.with_records)
     else:
         await fill_messages(partial(_add_matches, request, plan, response), found.page.matches, plan)
     return response
 
 
+def _selection_of(
+    request: kv_pb2.GetByIndexRequest, plan: Plan, topology: Topology, user: Permissions | None
+) -> QuerySelection:
+    """Restrict a plan to the keys that the user may read, and note whether claims can answer it.
+
+    Each value of a unique index has a *claim*, which lists the keys that may hold it. If the request is for exactly one
+    such value, the pipeline reads its claim instead of asking all partitions.
+    """
+    claim_names: Sequence[str] = ()
+    claimed_by: Sequence[str] = ()
+    if has_claims(plan, topology):
+        claim_names = [request.index, *(each.index for each in request.where)]
+        is_one_value = not plan.spec.source.ranges and whole_values(request, _field_count(plan)) is not None
+        if is_one_value:
+            claimed_by = claim_names
+    hides_keys = False
+    if user is not None and not user.allows(Right.READ):  # the user may read only some prefixes
+        plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
+        hides_keys = True
+    return QuerySelection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
+
+
+def _field_count(plan: Plan) -> int:
+    """The number of fields in the plan's index. An index of explicit entries has no definition, and one field."""
+    return len(plan.definition.fields) if plan.definition else 1
+
+
+def _describe_claims(response: kv_pb2.GetByIndexResponse, plan: Plan) -> None:
+    """Tell the client what it needs to send later lookups in this unique index straight to the leader of a claim."""
+    response.claims.name = plan.spec.source.index
+    response.claims.fields = _field_count(plan)
+    response.claims.descending.extend(sorted(plan.definition.descending) if plan.definition else ())
+
+
 def page_spec(
     plan: Plan, limit: int, token: bytes, checksum: bytes, *, descending: bool = False, with_records: bool = False
 ) -> QuerySpec:
-    """The query for the matches after a token. Raises InvalidRequest."""
+    """Narrow a plan's query to one page: at most `limit` matches after the token. Raises InvalidRequest."""
     spec = plan.spec
     source = spec.source
     bounds = source.bounds
-    if spec.test.key_prefixes and source.before_keys == bounds.start:
-        bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
-    if spec.test.key_prefixes and source.ranges and not source.united:
-        source = replace(source, ranges=[_readable_part(source, each, spec) for each in source.ranges])
+    if spec.test.key_prefixes:
+        # The pairs of one index value are in the order of their keys, so a range can begin and end at the prefixes.
+        is_one_value = source.before_keys == bounds.start
+        if is_one_value:
+            bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
+        if source.ranges and not source.united:
+            source = replace(source, ranges=[_readable_part(source, each, spec) for each in source.ranges])
     if token:
         bounds = bounds_after(bounds, page_token.decode(token, checksum), descending=descending)
     if descending or bounds is not source.bounds:
@@ -128,7 +166,8 @@ def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
     A leader that stops between two ranges reports the start of the second as read. A prefix can itself be a key, so the
     range starts just before it.
     """
-    if replace(source, bounds=bounds).before_keys != bounds.start:
+    is_one_value = replace(source, bounds=bounds).before_keys == bounds.start
+    if not is_one_value:
         return bounds
     first = min(spec.test.key_prefixes)
     before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")  # lowers the last byte
@@ -152,42 +191,53 @@ def _add_matches(
             fill_record(match.record, key, decode_row(row))
 
 
-async def _count(
+async def _count_or_walk(
     pipeline: Pipeline,
     request: kv_pb2.GetByIndexRequest,
     selection: QuerySelection,
     context: QueryContext,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
+    """Fill the response with one page of a count. With `walk`, list the entries instead, for the client to count."""
+    selection = _within_counted_prefix(selection, request, context.topology, pipeline.scatter_gather.limits)
+    response.is_within_prefix = bool(request.counted_prefix)
+    if is_walk(request, context.topology):
+        await _list_entries(pipeline, request, selection, context, response)
+        return
     plan = selection.plan
-    leading: list[int] = []
-    counted = 0  # how many leading fields group the count; 0 for a plain total
-    if request.count_by_value:
-        leading = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
-        fields = len(plan.definition.fields) if plan.definition else 1
-        counted = min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE
-    checksum = plan_checksum(plan, "values" if counted else "count", *plan.spec.test.key_prefixes)
-    found = await pipeline.count(selection, context, request.page_token, checksum, fields=counted)
+    grouping = _grouping_of(request, plan) if request.count_by_value else TOTAL
+    checksum = plan_checksum(plan, "values" if grouping.fields else "count", *plan.spec.test.key_prefixes)
+    found = await pipeline.count(selection, context, request.page_token, checksum, fields=grouping.fields)
     describe(response, found, plan, context.topology, checksum)
     response.next_page_token = found.count_token
-    is_one_field = counted > 0 and all(size == 1 for size in leading[: counted - 1])
 
     def fill(values: Sequence[bytes]) -> None:
         for value in values:
             shown = _shown(value, plan)
             response.value_counts.add(
-                value=split_fields(shown)[-1] if is_one_field else shown, count=found.values[value]
+                value=split_fields(shown)[-1] if grouping.shows_last_field else shown, count=found.values[value]
             )
 
     await fill_messages(fill, sorted(found.values, key=partial(_shown, plan=plan)), plan)
 
 
-def _within(
+def _grouping_of(request: kv_pb2.GetByIndexRequest, plan: Plan) -> Grouping:
+    """A count by value groups by the fields for which the request lists values, and by the next field."""
+    list_sizes = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
+    index_fields = _field_count(plan)
+    if index_fields <= 1:
+        return Grouping(WHOLE_VALUE, shows_last_field=False)
+    fields = min(index_fields, len(list_sizes) + 1)
+    return Grouping(fields, shows_last_field=all(size == 1 for size in list_sizes[: fields - 1]))
+
+
+def _within_counted_prefix(
     selection: QuerySelection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits
 ) -> QuerySelection:
     """Restrict a count to the keys that have the counted prefix and that the user may read.
 
-    Raises Unsupported while a node may count others too. A token shows that another gateway knows the level.
+    Raises Unsupported below WALKS_LEVEL, because a node of an earlier release would count the other keys too. A request
+    with a page token is let through: the gateway that made the token has already seen that level.
     """
     if request.counted_prefix:
         limits.check_key(request.counted_prefix)
@@ -198,7 +248,7 @@ def _within(
     spec = selection.plan.spec
     prefixes = common_prefixes(spec.test.key_prefixes if selection.hides_keys else [b""], request.counted_prefix)
     spec = spec.with_test(key_prefixes=prefixes)
-    if not prefixes:  # to a leader, that means all keys
+    if not prefixes:  # no key qualifies, but a leader would take an empty list for all keys
         spec = spec.with_source(bounds=NOTHING, ranges=())
         selection = replace(selection, claimed_by=())
     elif spec.source.before_keys == spec.source.bounds.start and len(prefixes) == 1 and not request.walk:
@@ -214,6 +264,7 @@ async def _list_entries(
     context: QueryContext,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
+    """Fill the response with the next entries of a walk (entry_walk.py)."""
     checksum = plan_checksum(selection.plan, "entries")
     start = position_in(request.page_token, checksum, WalkPosition) if request.page_token else None
     pairs, following = await next_entries(pipeline.scatter_gather, selection, context, start)
@@ -232,7 +283,7 @@ async def _list_entries(
 async def index_sizes(
     scatter_gather: ScatterGather, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
 ) -> kv_pb2.ListIndexesResponse:
-    """One page of the count of all indexes. Raises as `count_page`."""
+    """Serve ListIndexes: one page of the entries and bytes of every index. Raises as `count_page`."""
     source = Source(NO_INDEX, Bounds(b"", b""), all_indexes=True)
     limits = PageLimits(scatter_gather.limits.page_counted_max, scatter_gather.limits.page_bytes_max)
     plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
@@ -242,55 +293,3 @@ async def index_sizes(
     for name, entries, size in found.indexes:
         response.indexes.add(name=name, entries=entries, bytes=size)
     return response
-
-
-async def next_entries(
-    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, start: WalkPosition | None
-) -> tuple[list[bytes], WalkPosition | None]:
-    """List the next entries that a count would count, for a client that must test their records or keys itself.
-
-    Positions are those of `KeyWalk.next_keys`. Each read asks as many partitions as fit in a page.
-    """
-    clock, groups = scatter_gather.router.clock, len(selection.plan.groups)
-    stop_at = skipping_until(clock, context.deadline)
-    position = start or WalkPosition(0, groups)
-    while True:
-        pairs, position = await _read_entries(scatter_gather, selection, context, position)
-        if position.done >= groups:
-            return pairs, None
-        if pairs or clock.now() >= stop_at:
-            return pairs, position
-
-
-async def _read_entries(
-    scatter_gather: ScatterGather, selection: QuerySelection, context: QueryContext, position: WalkPosition
-) -> tuple[list[bytes], WalkPosition]:
-    plan = selection.plan
-    if not (groups := plan.groups[position.done : position.done + position.span]):
-        raise page_token.damaged_token()
-    if len(groups) == 1:
-        return await _read_entries_by_key(scatter_gather, selection, context, groups, position)
-    limit = scatter_gather.limits.page_examined_max
-    spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
-    page = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).merge(spec, groups)
-    if page.more:
-        return [], replace(position, span=len(groups) // 2)
-    return [pair for pair, _ in page.matches], position.after_groups()
-
-
-async def _read_entries_by_key(
-    scatter_gather: ScatterGather,
-    selection: QuerySelection,
-    context: QueryContext,
-    groups: Sequence[int],
-    position: WalkPosition,
-) -> tuple[list[bytes], WalkPosition]:
-    progress = CountProgress(BY_SCANNING if position.must_scan else BY_SORTING, position.last_key, selection.key_prefix)
-    spec = selection.plan.spec.with_result(count_only=True, counted_fields=WHOLE_PAIR, progress=progress)
-    count = (await scatter_gather.gather(groups, spec, context.reading, context.deadline)).counts.get(groups[0])
-    if count is None or not count.mark:  # an invalid answer of a node
-        raise incomplete_error(groups)
-    pairs = [pair for pair, _ in count.values]
-    if not count.last:
-        return pairs, position.after_groups()
-    return pairs, replace(position, last_key=count.last, must_scan=count.mark == BY_SCANNING)
