@@ -17,8 +17,9 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1 import peer_pb2
 from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
 from ..reading.assumed_indexes import CatalogDiffers
+from ..reading.pair_counts import GroupCount, IndexCount
 from ..reading.projection import PATHS_MAX
-from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX, GroupCount, IndexCount
+from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ..reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
 from ..statemachine.catalog import decode_catalog
 from ..statemachine.query_spec import (

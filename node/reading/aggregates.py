@@ -31,7 +31,8 @@ from ..storage.keyspace import (
     row_key,
     row_ranges,
 )
-from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, ReadTimes, RowsDamaged
+from .pair_counts import GroupCount
+from .queries import PAIR_WORK, ROWS_PER_READ, ReadTimes, RowsDamaged
 from .sieve import Sieve
 
 RECORDS_PER_BATCH = 256

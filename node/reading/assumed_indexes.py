@@ -6,7 +6,8 @@ from ..statemachine.query_spec import Edges, QuerySpec
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
 from ..storage.keyspace import split_component
-from .queries import GroupCount, RowsDamaged
+from .pair_counts import GroupCount
+from .queries import RowsDamaged
 
 
 class CatalogDiffers(Exception):

@@ -39,24 +39,26 @@ from ..storage.keyspace import (
     row_ranges,
 )
 from .filtered_queries import RecordTester
-from .queries import (
+from .pair_counts import (
     INDEX_NAMES_PER_PAGE_MAX,
-    LOOKUP_WORK,
-    PAIR_WORK,
-    SEEK_WORK,
-    TESTED_BYTES_PER_PAGE_MAX,
     GroupCount,
     IndexCount,
     Matching,
     NodeCounts,
-    ReadTimes,
-    RowsDamaged,
     count_in_slices,
     counted_values,
     entry_sizes,
+    sum_indexes,
+)
+from .queries import (
+    LOOKUP_WORK,
+    PAIR_WORK,
+    SEEK_WORK,
+    TESTED_BYTES_PER_PAGE_MAX,
+    ReadTimes,
+    RowsDamaged,
     matching_entries,
     selected_by_key,
-    sum_indexes,
     verified_row,
 )
 from .united_indexes import united_pairs

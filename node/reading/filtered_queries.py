@@ -22,6 +22,7 @@ from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, bounds_after, escape, row_key
 from .merged_ranges import MergedRanges
+from .pair_counts import NodeCounts, count_in_slices
 from .queries import (
     HELD_BYTES_MAX,
     LOOKUP_WORK,
@@ -32,9 +33,7 @@ from .queries import (
     TESTED_BYTES_PER_PAGE_MAX,
     FoundPairs,
     GroupPair,
-    NodeCounts,
     ReadTimes,
-    count_in_slices,
     first_pairs,
     is_first_entry,
     meets,

@@ -1,55 +1,55 @@
-"""Finds the first matches of an index query or a scan in many groups of one node, in the order of their pairs.
+"""Finds the first matches of an index query or a scan in many groups of one node. Start at `query_in_slices`.
 
-All groups are read in one engine view. Each group is scanned in small chunks, only as far as necessary: a page of 100
-matches from 64 groups needs two matches of most groups. The records of a single group are read in one pass, without a
-merge. A *pair* is an index value with a record's key, or in a scan only the key.
+A *pair* is an index value with a record's key, or in a scan only the key. Each group (a partition) stores its pairs in
+order, as the last part of *stored keys* that begin with the group and the index. A page has the first pairs of all
+groups together, so this module merges. A page of 100 matches from 64 groups needs only two matches of most groups.
+The merge therefore goes in *rounds* (`_first_pairs`): it scans a small *chunk* of each group, keeps the first pairs of
+all, and scans on only in the groups that may have earlier ones. Then it reads the records of the page, if the query
+wants them. All of that happens in one *view*, a snapshot of the engine.
 
-Functions that return `Sliced` are generators that yield their work wherever they may pause. A page that reaches a limit
-of work ends early, and `read_until` is then the pair up to which it is complete.
+A query may skip pairs: those of keys that the user may not read, of records that fail a `where` condition on their
+other index entries, and of expired records. A page that has skipped too much ends early, and `read_until` is then the
+pair up to which it is complete. Filters on values are in filtered_queries.py, and counts in pair_counts.py.
+
+Nothing here awaits. Functions that return `Sliced` are generators that yield their *work*, an estimate of CPU time,
+wherever the caller may pause. A *slice* is the work between two pauses. See docs/internals/query-execution.md.
 """
 
 from bisect import bisect_right
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from itertools import compress, cycle, zip_longest
 from operator import itemgetter
 from types import MappingProxyType
-from typing import NamedTuple, TypeAlias
+from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..statemachine.expiry import ReadTime
-from ..statemachine.query_spec import Edges, QuerySpec, Source
+from ..statemachine.query_spec import Edges, QuerySpec
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum, verify_checksums
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
     END,
     PREFIX_BYTES,
     Bounds,
-    index_prefix,
     leading_fields,
     row_key,
-    split_component,
-    split_pair,
 )
 from .projection import chosen_by, project_row
-from .sparse_ranges import SparseRanges
 from .united_indexes import united_pairs
 
 CHUNK_SPARE = 3
-"""Rows read from each group beyond its share of the page. Fewer cause more additional scans, more are often unused."""
+"""The first chunk is a page divided by the groups, plus this. Fewer cause more rounds, more are often unused."""
 
-LARGE_SHARE = 24
-"""Groups exceed a share of this size by little, so their second scan is shorter than the first, not longer."""
+LARGE_CHUNK = 24
+"""A first chunk of this size nearly fills the page, so the second is smaller than the first, not larger."""
 
 SPARSE_PAIRS_MAX = 7
 """A range with at most this many pairs in each group is read together with others."""
@@ -59,15 +59,9 @@ PAIR_WORK = 64
 LOOKUP_WORK = 1024
 """The work of starting a scan, of each key in it, and of reading a row by its key."""
 
-COUNTED_PAIR_WORK = 32
-"""A count that must look into each pair does four times as much."""
-
 PROJECTED_ROW_WORK = 128
 
 ADJACENT_ROW_WORK = LOOKUP_WORK // 2
-
-PAIRS_PER_SEEK = 16
-"""A count takes about as long for the start of a range as for this many pairs."""
 
 HELD_BYTES_MAX = 64 * 1024
 """The size of the rows that wait to be tested. Each query keeps them in memory while it pauses (P12)."""
@@ -97,20 +91,11 @@ RANGES_MAX = 256
 LISTED_RANGES_MAX = 2_500
 """The same limit for a planned query whose list of values can't be shortened, such as the authors of a feed."""
 
-COUNTED_SEEKS_MAX = 16_384
-"""A page of a count begins no further group after this many seeks."""
-
-INDEX_NAMES_PER_PAGE_MAX = 1_000
-"""A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
-
 GroupPair: TypeAlias = tuple[bytes, int]
 """(pair, its group)."""
 
 ReadTimes: TypeAlias = Mapping[int, ReadTime]
-"""The log times of a view, for those groups that have records with a TTL."""
-
-Matching: TypeAlias = Callable[[int, list[bytes], int], Sliced[tuple[list[bytes], list[bytes], int]]]
-"""Tests the records of stored keys in a group, as `matching_entries` does."""
+"""The log times of a view, which decide what has expired. Only groups that have records with a TTL are listed."""
 
 NO_TTL: ReadTimes = MappingProxyType({})
 
@@ -137,33 +122,6 @@ class FoundPairs(Struct, frozen=True):
     read_until: bytes = b""
 
 
-class IndexCount(NamedTuple):
-    """The number and the size of entries of an index."""
-
-    name: str
-    entries: int
-    size: int
-
-
-class GroupCount(NamedTuple):
-    """The number of pairs that were counted in a group. If there may be more, `last` is the last one of them."""
-
-    group: int
-    pairs: int
-    last: bytes = b""
-    indexes: Sequence[IndexCount] = ()
-    values: Sequence[tuple[bytes, int]] = ()
-    mark: bytes = b""
-    """How the next page continues the count (continued_counts.py)."""
-
-
-class NodeCounts(NamedTuple):
-    """The counts of some groups, and the number of pairs that were read for them."""
-
-    counts: list[GroupCount]
-    examined: int
-
-
 @dataclass(slots=True)
 class PageEffort:
     """The expired records that a page has passed, and the bytes that it has tested, in all of its ranges."""
@@ -187,44 +145,40 @@ def query_in_slices(
     assert spec.limits.matches_max > 0, "a query for nothing"
     assert spec.test.filter is None, "the filter would be ignored"
     assert not spec.source.is_merged, "only a query with a filter merges ranges"
-    if _is_plain_scan_of_one_group(groups, spec, times):
-        found = yield from _first_records(view, groups[0], spec, times)
-    else:
+    needs_merge = not _is_plain_scan_of_one_group(groups, spec, times)
+    if needs_merge:
         found = yield from _first_matches(view, groups, spec, times)
+    else:
+        found = yield from _first_records(view, groups[0], spec, times)
     if spec.result.fields and spec.result.with_records:
         return found._replace(matches=(yield from projected(found.matches, spec.result.fields)))
     return found
 
 
-def _is_plain_scan_of_one_group(groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> bool:
-    """Whether the page consists of adjacent rows, all of which match, so that it needs no merge and no test."""
-    if len(groups) != 1 or spec.source.index or spec.source.ranges or not spec.result.with_records:
-        return False
-    return not _tests_pairs(spec) and not _has_expired_rows(groups[0], times)
-
-
 def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
     """Merge the first pairs of the groups, and then read their whole records if the query wants them."""
-    found = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
-        view, groups, spec, times, PageEffort()
-    )
+    find_pairs = _first_pairs_of_ranges if spec.source.ranges else _first_pairs
+    found = yield from find_pairs(view, groups, spec, times, PageEffort())
     if not found.pairs:
-        return NodeMatches([], False, found.examined, found.read_until)
+        return NodeMatches([], has_more=False, examined=found.examined, read_until=found.read_until)
     wanted = found.pairs[: spec.limits.matches_max]
+
+    # The rows of an index query are looked up by key. Those of a scan are adjacent, and may be read together.
+    is_scan_of_records = spec.result.with_records and not spec.source.index
+    has_adjacent_rows = is_scan_of_records and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
+    rows_read_ahead = (yield from _read_ahead(view, wanted, spec, times)) if has_adjacent_rows else {}
+    match_work = LOOKUP_WORK if spec.result.with_records and not rows_read_ahead else PAIR_WORK
+    per_step = per_slice(match_work)
     matches: list[Match] = []
     size = 0
-    is_dense = spec.result.with_records and not spec.source.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
-    rows = (yield from _read_ahead(view, wanted, spec, times)) if is_dense else {}
-    match_work = LOOKUP_WORK if spec.result.with_records and not rows else PAIR_WORK
-    count = per_slice(match_work)
-    for start in range(0, len(wanted), count):
+    for start in range(0, len(wanted), per_step):
         if start:
-            yield count * match_work
-        pairs = wanted[start : start + count]
-        if rows:
-            some = [(key, rows[key]) for key, _ in pairs]
+            yield per_step * match_work
+        pairs = wanted[start : start + per_step]
+        if rows_read_ahead:
+            some = [(key, rows_read_ahead[key]) for key, _ in pairs]
         else:
-            if spec.announce is not None and spec.result.with_records:
+            if spec.announce is not None and spec.result.with_records:  # lets the caller prefetch the rows from disk
                 yield from spec.announce(row_keys_of(pairs, spec))
             some = _matches(view, pairs, spec, times, spec.limits.bytes_max - size)
         matches += some
@@ -236,7 +190,174 @@ def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, tim
     return NodeMatches(matches, has_more, found.examined, b"" if has_more else found.read_until)
 
 
+def _first_pairs(  # noqa: C901, PLR0912, PLR0915 - a further generator would cost each query
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
+) -> Sliced[FoundPairs]:
+    """Return the first pairs of one range in all groups, in order: a page, and one more to show that there are more.
+
+    Each round scans one chunk of each unfinished group, and keeps the first pairs of all that were found so far. A
+    group is finished at the end of its range, or once its scan has passed the last pair of a full page.
+    """
+    matches_max, descending = spec.limits.matches_max, spec.source.descending
+    per_group = -(-matches_max // max(1, len(groups)))  # divides, rounding up
+    chunk = min(matches_max + 1, per_group + CHUNK_SPARE)
+    ranges = spec.source.stored_ranges(groups)
+    pair_at = spec.source.pair_offset()
+    seeks_max = per_slice(SEEK_WORK)
+
+    # The usual lookup has few matches and skips none, so one scan reads each group to its end.
+    first_scans: Sequence[list[bytes]] = ()
+    if len(groups) < seeks_max and _takes_each_pair(spec, times):
+        first_scans = view.scan_keys(ranges, limit=chunk, reverse=descending)
+        if max(map(len, first_scans), default=0) < chunk:
+            pairs = [(key[pair_at:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
+            pairs.sort(key=_pair_of, reverse=descending)
+            return FoundPairs(pairs[: matches_max + 1], len(pairs))
+
+    tests_keys = bool(spec.test.key_prefixes or spec.test.hash_tag)
+    unfinished = dict(zip(groups, ranges, strict=True))  # the range that is left in each group
+    found: list[GroupPair] = []
+    examined = skipped_by_key = 0
+    is_first_round = True
+    while unfinished:
+        # Scan a chunk of each group, and merge its matches into `found`.
+        stopped_at: dict[int, bytes] = {}  # the last stored key that was read, in the groups that may have more
+        for some in _portions(list(unfinished), seeks_max):
+            scans = first_scans or view.scan_keys([unfinished[each] for each in some], limit=chunk, reverse=descending)
+            first_scans = ()  # they serve only the first round
+            for group, scanned in compress(zip(some, scans, strict=True), scans):  # leaves out the empty scans
+                examined += len(scanned)
+                selected = selected_by_key(scanned, pair_at, spec) if tests_keys else scanned
+                skipped_by_key += len(scanned) - len(selected)
+                tested = matching = selected
+                tests_records = spec.test.where or group in times
+                if tests_records:
+                    tested, matching, size = yield from matching_entries(
+                        view, spec, times, group, selected, effort.tested_bytes
+                    )
+                    effort.tested_bytes += size
+                    if _has_expired_rows(group, times):
+                        effort.expired += len(tested) - len(matching)
+                found += [(key[pair_at:], group) for key in matching]
+                if len(tested) < len(selected):  # the page may test no more bytes
+                    stopped_at[group] = tested[-1]
+                elif len(scanned) == chunk:
+                    stopped_at[group] = scanned[-1]
+            found.sort(key=_pair_of, reverse=descending)
+            del found[matches_max + 1 :]
+            if len(some) == seeks_max or skipped_by_key:
+                yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
+
+        # Go on in the groups whose next pairs could still belong to the page.
+        has_room = len(found) <= matches_max
+        unfinished = {
+            group: range_after(unfinished[group], key, spec)
+            for group, key in stopped_at.items()
+            if has_room or _precedes(key[pair_at:], found[-1][0], spec)
+        }
+        has_examined_enough = examined >= spec.limits.examined_max and _tests_pairs(spec)
+        if unfinished and (effort.is_enough() or has_examined_enough):
+            return _ended_early(found, [stopped_at[group][pair_at:] for group in unfinished], examined, spec)
+        skips_pairs = spec.test.where or effort.expired or skipped_by_key
+        if skips_pairs:  # the matches may be far apart
+            chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
+        elif is_first_round and chunk >= LARGE_CHUNK:  # the first round has nearly filled the page
+            chunk //= 3
+        else:
+            chunk = min(2 * chunk, matches_max + 1)
+        is_first_round = False
+    return FoundPairs(found, examined)
+
+
+def _ended_early(found: list[GroupPair], last_pairs: list[bytes], examined: int, spec: QuerySpec) -> FoundPairs:
+    """Cut a page at the earliest of the pairs at which unfinished groups have stopped. Up to there it is complete."""
+    read_until = max(last_pairs) if spec.source.descending else min(last_pairs)
+    return FoundPairs([each for each in found if not _precedes(read_until, each[0], spec)], examined, read_until)
+
+
+def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
+    """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
+    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, PageEffort())
+
+
+def _first_pairs_of_ranges(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
+) -> Sliced[FoundPairs]:
+    """Like `_first_pairs`, for a query with several ranges, such as a list of values.
+
+    The ranges are merged one after the other, and share all limits of the page. Leading ranges with few pairs need no
+    merge in rounds, so many of them are read at once.
+    """
+    found: list[GroupPair] = []
+    if len(groups) < per_slice(SEEK_WORK) and _takes_each_pair(spec, times):
+        found, unread = yield from _pairs_of_sparse_ranges(view, groups, spec)
+        if not unread or len(found) > spec.limits.matches_max:
+            return FoundPairs(found[: spec.limits.matches_max + 1], len(found))
+        spec = spec.with_source(ranges=sorted(unread))
+    examined = len(found)
+    skips_pairs = _tests_pairs(spec)
+    parts = spec.parts()
+    for part, following in zip_longest(parts, parts[1:]):
+        limited = part.with_limits(
+            matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
+        )
+        of_part = yield from _first_pairs(view, groups, limited, times, effort)
+        found += of_part.pairs
+        examined += of_part.examined
+        if of_part.read_until or len(found) > spec.limits.matches_max:
+            return FoundPairs(found, examined, of_part.read_until)
+        has_examined_enough = skips_pairs and examined >= spec.limits.examined_max
+        if following and of_part.examined and (effort.is_enough() or has_examined_enough):  # end the page early
+            # No key is empty, so this pair is between the matches of the two ranges.
+            between = (part if spec.source.descending else following).source.bounds.start
+            return FoundPairs(found, examined, between if END in between else between + END)
+        yield range_work(groups, of_part.examined)
+    return FoundPairs(found, examined)
+
+
+def _tests_pairs(spec: QuerySpec) -> bool:
+    """Whether the query may skip pairs in its ranges, because of their keys or their records' other entries."""
+    return bool(spec.test.where or spec.test.key_prefixes or spec.test.hash_tag)
+
+
+def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
+    """Whether every pair in the ranges is a match: the query tests nothing, and no group has expired records."""
+    if _tests_pairs(spec):
+        return False
+    return not times or not any(each.has_expired_rows for each in times.values())
+
+
+def _pairs_of_sparse_ranges(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec
+) -> Sliced[tuple[list[GroupPair], list[Bounds]]]:
+    """Read the first ranges while they have few pairs, as an `$in` does. Returns the pairs and the unread ranges."""
+    source = spec.source
+    pair_at = source.pair_offset()
+    unread = source.ranges_in_order()
+    found: list[GroupPair] = []
+    count = 1  # if the ranges are dense, little is read in vain
+    while unread and groups and len(found) <= spec.limits.matches_max:
+        ranges = [each for bounds in unread[:count] for each in replace(source, bounds=bounds).stored_ranges(groups)]
+        scans = view.scan_keys(ranges, limit=SPARSE_PAIRS_MAX + 1, reverse=source.descending)
+        yield len(ranges) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
+        if max(map(len, scans)) > SPARSE_PAIRS_MAX:
+            break
+        pairs = [(key[pair_at:], group) for group, keys in compress(zip(cycle(groups), scans), scans) for key in keys]
+        found += sorted(pairs, key=_pair_of, reverse=source.descending)
+        del unread[:count]
+        count = per_slice(SEEK_WORK * len(groups))
+    return found, unread
+
+
+def _is_plain_scan_of_one_group(groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> bool:
+    """Whether the page consists of adjacent rows, all of which match, so that it needs no merge and no test."""
+    if len(groups) != 1 or spec.source.index or spec.source.ranges or not spec.result.with_records:
+        return False
+    return not _tests_pairs(spec) and not _has_expired_rows(groups[0], times)
+
+
 def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
+    """Cut the records of matches down to the given fields."""
     chosen = chosen_by(fields)
     cut: list[Match] = []
     work = 0
@@ -307,7 +428,7 @@ def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTim
             break
         fitting = max(0, spec.limits.bytes_max - size) * len(rows) // added
         chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limits.matches_max + 1 - len(matches))
-        remaining = _after(remaining, rows[-1][0], spec)
+        remaining = range_after(remaining, rows[-1][0], spec)
         yield added // READS_PER_PARSE
     page = matches[: spec.limits.matches_max]
     if size > spec.limits.bytes_max:
@@ -319,258 +440,18 @@ def _has_expired_rows(group: int, times: ReadTimes) -> bool:
     return group in times and times[group].has_expired_rows
 
 
-def count_in_slices(
-    view: EngineView,
-    groups: Sequence[int],
-    spec: QuerySpec,
-    times: ReadTimes = NO_TTL,
-    matching: Matching | None = None,
-) -> Sliced[NodeCounts]:
-    """Count the pairs of one group after the other.
-
-    Ends when `matches_max` pairs were examined, or after too many seeks or tested bytes. Later groups have no count.
-    """
-    assert spec.limits.matches_max > 0, "a count of nothing"
-    assert matching or spec.test.filter is None, "the filter would be ignored"
-    matching = matching or partial(matching_entries, view, spec, times)
-    skip = spec.source.pair_offset()
-    counts: list[GroupCount] = []
-    left, names_left, tested_bytes = spec.limits.matches_max, INDEX_NAMES_PER_PAGE_MAX, 0
-    pair_work = COUNTED_PAIR_WORK * (
-        4 if spec.result.counted_fields or spec.source.all_indexes or spec.test.hash_tag else 1
-    )
-    chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.test.where else per_slice(PAIR_WORK)
-    parts = spec.source.ranges_in_order() if spec.source.ranges else [spec.source.bounds]
-    for group in groups[: -(-COUNTED_SEEKS_MAX // max(1, len(parts)))]:  # divides, rounding up
-        counted = 0
-        indexes: list[IndexCount] = []
-        values: Counter[bytes] = Counter()
-        for whole in (yield from _occupied_ranges(view, group, spec.source, parts)):
-            remaining = whole
-            while True:
-                chunk = min(left, chunk_max)
-                (keys,) = view.scan_keys([remaining], limit=chunk, reverse=spec.source.descending)
-                is_cut = False
-                if spec.source.all_indexes:
-                    indexes = sum_indexes([*indexes, *entry_sizes(group, keys)])
-                else:
-                    tagged = selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
-                    tested, live, size = yield from matching(group, tagged, tested_bytes)
-                    if is_cut := len(tested) < len(tagged):
-                        keys = keys[: keys.index(tested[-1]) + 1]
-                    counted, tested_bytes = counted + len(live), tested_bytes + size
-                    if spec.result.counted_fields:
-                        values.update(counted_values(group, live, spec))
-                left -= len(keys)
-                has_names_max = len(indexes) + len(values) >= names_left
-                if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
-                    count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
-                    return NodeCounts([*counts, count], spec.limits.matches_max - left)
-                yield (len(keys) + PAIRS_PER_SEEK) * pair_work
-                if len(keys) < chunk:
-                    break
-                remaining = _after(remaining, keys[-1], spec)
-        counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
-        names_left -= len(indexes) + len(values)
-    return NodeCounts(counts, spec.limits.matches_max - left)
-
-
-def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
-    """The stored ranges of the parts in a group. If there are many, one combined read first drops the empty ones."""
-    count = per_slice(SEEK_WORK)
-    if len(parts) <= count or not source.index or source.descending or not all(end for _, end in parts):
-        return [each for bounds in parts for each in replace(source, bounds=bounds).stored_ranges([group])]
-    begin = index_prefix(group, source.index)
-    reader = SparseRanges(view)
-    occupied: list[KeyRange] = []
-    for some in source.portions_of(parts, count):
-        found = reader.first_keys([begin], some, limit=1)
-        occupied += [(begin + some[place].start, begin + some[place].end) for _, place in found]
-        yield len(some) * SEEK_WORK
-    return occupied
-
-
-def entry_sizes(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
-    try:
-        return [IndexCount(split_component(key[PREFIX_BYTES:])[0].decode(), 1, len(key)) for key in keys]
-    except ValueError as error:
-        raise RowsDamaged(group, f"an index entry can't be read: {error}") from error
-
-
-def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
-    """One count for each name, in the order of the names."""
-    sums: dict[str, tuple[int, int]] = {}
-    for name, entries, size in counts:
-        entries_before, size_before = sums.get(name, (0, 0))
-        sums[name] = entries_before + entries, size_before + size
-    return [IndexCount(name, *sums[name]) for name in sorted(sums)]
-
-
-def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
-    """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
-    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, PageEffort())
-
-
-def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each query
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
-) -> Sliced[FoundPairs]:
-    """The first `matches_max` + 1 pairs of all groups, in order. Reads on only in groups that may have more of them."""
-    is_first_round = True
-    chunk = min(spec.limits.matches_max + 1, -(-spec.limits.matches_max // max(1, len(groups))) + CHUNK_SPARE)
-    ranges = spec.source.stored_ranges(groups)
-    skip, prefixes = spec.source.pair_offset(), spec.test.key_prefixes
-    first_scans = None
-    seeks_max = per_slice(SEEK_WORK)
-    if len(groups) < seeks_max and _takes_each_pair(spec, times):
-        first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.source.descending)
-        if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
-            pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
-            pairs.sort(key=_pair_of, reverse=spec.source.descending)
-            return FoundPairs(pairs[: spec.limits.matches_max + 1], len(pairs))
-    left = dict(zip(groups, ranges, strict=True))
-    found: list[GroupPair] = []
-    examined = hidden = 0
-    while left:
-        last_keys: dict[int, bytes] = {}  # of the groups that may have more
-        for some in _portions(list(left), seeks_max):
-            scans = first_scans or view.scan_keys(
-                [left[group] for group in some], limit=chunk, reverse=spec.source.descending
-            )
-            first_scans = None
-            for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
-                examined += len(scanned)
-                visible = selected_by_key(scanned, skip, spec) if prefixes or spec.test.hash_tag else scanned
-                hidden += len(scanned) - len(visible)
-                tested = live = visible
-                if spec.test.where or group in times:
-                    tested, live, size = yield from matching_entries(
-                        view, spec, times, group, visible, effort.tested_bytes
-                    )
-                    effort.tested_bytes += size
-                    if _has_expired_rows(group, times):
-                        effort.expired += len(tested) - len(live)
-                found += [(key[skip:], group) for key in live]
-                if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
-                    last_keys[group] = tested[-1] if is_cut else scanned[-1]
-            found.sort(key=_pair_of, reverse=spec.source.descending)
-            del found[spec.limits.matches_max + 1 :]
-            if len(some) == seeks_max or hidden:
-                yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
-        left = {
-            group: _after(left[group], key, spec)
-            for group, key in last_keys.items()
-            if len(found) <= spec.limits.matches_max or _precedes(key[skip:], found[-1][0], spec)
-        }
-        has_examined_enough = examined >= spec.limits.examined_max and _tests_pairs(spec)
-        if left and (effort.is_enough() or has_examined_enough):  # end the page early
-            until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
-            return FoundPairs([each for each in found if not _precedes(until, each[0], spec)], examined, until)
-        if spec.test.where or effort.expired or hidden:
-            chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
-        elif is_first_round and chunk >= LARGE_SHARE:  # the first round has nearly filled the page
-            chunk //= 3
-        else:
-            chunk = min(2 * chunk, spec.limits.matches_max + 1)
-        is_first_round = False
-    return FoundPairs(found, examined)
-
-
-def _first_pairs_of_ranges(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
-) -> Sliced[FoundPairs]:
-    """Find the first pairs in one range after the other. The ranges share all limits of the page."""
-    found: list[GroupPair] = []
-    if len(groups) < per_slice(SEEK_WORK) and _takes_each_pair(spec, times):
-        found, unread = yield from _pairs_of_sparse_ranges(view, groups, spec)
-        if not unread or len(found) > spec.limits.matches_max:
-            return FoundPairs(found[: spec.limits.matches_max + 1], len(found))
-        spec = spec.with_source(ranges=sorted(unread))
-    examined = len(found)
-    skips_pairs = _tests_pairs(spec)
-    parts = spec.parts()
-    for part, following in zip_longest(parts, parts[1:]):
-        limited = part.with_limits(
-            matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
-        )
-        of_part = yield from _first_pairs(view, groups, limited, times, effort)
-        found += of_part.pairs
-        examined += of_part.examined
-        if of_part.read_until or len(found) > spec.limits.matches_max:
-            return FoundPairs(found, examined, of_part.read_until)
-        if (
-            following
-            and of_part.examined
-            and (effort.is_enough() or (skips_pairs and examined >= spec.limits.examined_max))
-        ):
-            # No key is empty, so this pair is between the matches of the two ranges.
-            between = (part if spec.source.descending else following).source.bounds.start
-            return FoundPairs(found, examined, between if END in between else between + END)
-        yield range_work(groups, of_part.examined)
-    return FoundPairs(found, examined)
-
-
-def _tests_pairs(spec: QuerySpec) -> bool:
-    """Whether the query may skip pairs in its ranges, because of their keys or their records' other entries."""
-    return bool(spec.test.where or spec.test.key_prefixes or spec.test.hash_tag)
-
-
-def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
-    if _tests_pairs(spec):
-        return False
-    return not times or not any(each.has_expired_rows for each in times.values())
-
-
-def _pairs_of_sparse_ranges(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec
-) -> Sliced[tuple[list[GroupPair], list[Bounds]]]:
-    """Read the first ranges while they have few pairs, as an `$in` does. Returns the pairs and the unread ranges."""
-    source = spec.source
-    skip = source.pair_offset()
-    unread = source.ranges_in_order()
-    found: list[GroupPair] = []
-    count = 1  # if the ranges are dense, little is read in vain
-    while unread and groups and len(found) <= spec.limits.matches_max:
-        ranges = [each for bounds in unread[:count] for each in replace(source, bounds=bounds).stored_ranges(groups)]
-        scans = view.scan_keys(ranges, limit=SPARSE_PAIRS_MAX + 1, reverse=source.descending)
-        yield len(ranges) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
-        if max(map(len, scans)) > SPARSE_PAIRS_MAX:
-            break
-        pairs = [(key[skip:], group) for group, keys in compress(zip(cycle(groups), scans), scans) for key in keys]
-        found += sorted(pairs, key=_pair_of, reverse=source.descending)
-        del unread[:count]
-        count = per_slice(SEEK_WORK * len(groups))
-    return found, unread
-
-
 def range_work(groups: Sequence[int], pairs: int) -> int:
     """The work of reading one of several ranges. Setting it up takes as long as a few seeks."""
     return (len(groups) + 4) * SEEK_WORK + pairs * PAIR_WORK
 
 
-def selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
+def selected_by_key(keys: list[bytes], pair_at: int, spec: QuerySpec) -> list[bytes]:
     """The stored keys of those records whose own keys have one of the prefixes of the query, and its hash tag."""
     if spec.test.key_prefixes:
-        keys = [each for each in keys if has_key_prefix(each[skip:], spec.test.key_prefixes)]
+        keys = [each for each in keys if has_key_prefix(each[pair_at:], spec.test.key_prefixes)]
     if spec.test.hash_tag and spec.source.index:  # the filter of a scan tests the tag
-        keys = [each for each in keys if has_hash_tag(each[skip:].partition(END)[2], spec.test.hash_tag)]
+        keys = [each for each in keys if has_hash_tag(each[pair_at:].partition(END)[2], spec.test.hash_tag)]
     return keys
-
-
-def counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
-    """The index values of stored keys, cut after the counted fields."""
-    skip = spec.source.pair_offset()
-    try:
-        for key in keys:
-            value, end = split_pair(key[skip:])[0], len(COMPOUND)
-            for _ in range(spec.result.counted_fields if value.startswith(COMPOUND) else 0):
-                end = (
-                    field_end(value, end)
-                    if FIELD_END in value[end:] or value.startswith(NULL_FIELD, end)
-                    else len(value)
-                )
-            yield value[:end] if end > len(COMPOUND) else value
-    except ValueError as error:
-        raise RowsDamaged(group, f"an index entry can't be read: {error}") from error
 
 
 def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
@@ -581,31 +462,34 @@ def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
 def matching_entries(
     view: EngineView, spec: QuerySpec, times: ReadTimes, group: int, keys: list[bytes], tested_bytes: int
 ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
-    """Return the tested keys, those whose records meet `where` and have not expired, and the bytes read for that.
+    """Test the records of some stored keys of a group: they match if they meet `where` and have not expired.
 
-    `tested_bytes` are those of the page so far. When they are used up, only the first keys are tested, at least one.
-    Without conditions, rows are read only while the removal of expired records is behind.
+    Returns the keys that were tested, those of them that match, and the bytes that were read. `tested_bytes` are those
+    that the page has read so far. At TESTED_BYTES_PER_PAGE_MAX the test stops, but never before the first key.
+    Without `where`, no row is read unless the group has expired records that are not removed yet.
     """
     time = times.get(group)
     if not spec.test.where and (time is None or not time.has_expired_rows):
         return keys, keys, 0
-    skip, with_records = spec.source.pair_offset(), spec.with_result(with_records=True)
+    pair_at, with_records = spec.source.pair_offset(), spec.with_result(with_records=True)
     live: list[bytes] = []
     start = size = 0
     room = TESTED_BYTES_PER_PAGE_MAX - tested_bytes
-    while (size < room or not start) and (some := keys[start : start + (per_slice(LOOKUP_WORK) if room > 0 else 1)]):
-        pairs = [(key[skip:], group) for key in some]
+    while start < len(keys) and (size < room or start == 0):
+        some = keys[start : start + (per_slice(LOOKUP_WORK) if room > 0 else 1)]
+        pairs = [(key[pair_at:], group) for key in some]
         if spec.announce is not None:
             yield from spec.announce(row_keys_of(pairs, spec))
         matches = _matches(view, pairs, with_records, NO_TTL, HELD_BYTES_MAX)
         start += len(matches)
         for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
-            if (
-                (time is None or time.as_read(pair.partition(END)[2] if spec.source.index else pair, row) is not None)
-                and meets(group, row, spec.test.where)
-                and (not spec.test.once or is_first_entry(key, row, spec))
-            ):
+            has_expired = (
+                time is not None and time.as_read(pair.partition(END)[2] if spec.source.index else pair, row) is None
+            )
+            if has_expired or not meets(group, row, spec.test.where):
+                continue
+            if not spec.test.once or is_first_entry(key, row, spec):  # with `once`, no record is returned twice
                 live.append(key)
         work = len(matches) * LOOKUP_WORK + response_bytes(matches)
         matches.clear()  # or each query that waits for its turn would keep them
@@ -614,6 +498,7 @@ def matching_entries(
 
 
 def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
+    """Whether a row has, for each condition, an index entry in one of its ranges. A row lists all of its entries."""
     try:
         entries = split_indexes(row[ROW_HEAD_BYTES:])
     except ValueError as error:
@@ -640,7 +525,7 @@ def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
     return [groups[start : start + count] for start in range(0, len(groups), count)]
 
 
-def _after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:
+def range_after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:
     """The rest of a range after a scan that ended with `key`."""
     start, end = bounds
     return (start, key) if spec.source.descending else (key + b"\x00", end)
@@ -651,13 +536,14 @@ def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
 
 
 def row_keys_of(pairs: Sequence[GroupPair], spec: QuerySpec) -> list[bytes]:
+    """The stored keys of the rows that hold the records of these pairs."""
     return [row_key(group, pair.partition(END)[2] if spec.source.index else pair) for pair, group in pairs]
 
 
 def _matches(
     view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
 ) -> list[Match]:
-    """The matches of the pairs. With records, they end soon after those exceed `bytes_max`."""
+    """Turn pairs into matches, with their rows if the query wants records. Stops soon after `bytes_max`."""
     if spec.source.index:
         for pair, group in found:
             if pair.find(END) < 0:

@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.node.query import wire
 from ringhold.node.query.leader.local_query import NodeAnswer
 from ringhold.node.reading.assumed_indexes import CatalogDiffers
-from ringhold.node.reading.queries import GroupCount, IndexCount
+from ringhold.node.reading.pair_counts import GroupCount, IndexCount
 from ringhold.node.reading.united_indexes import UNITED_INDEX, united_ranges
 from ringhold.node.statemachine.query_spec import (
     AggregateSpec,

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
 from ringhold.api._internal.wire.merge import merge_page
-from ringhold.node.reading.queries import GroupCount, count_in_slices
+from ringhold.node.reading.pair_counts import GroupCount, count_in_slices
 from ringhold.node.statemachine.query_spec import (
     Output,
     PageLimits,

@@ -34,7 +34,7 @@ from ....api.limits import KIB
 from ....ring.feature_levels import SCAN_COUNTS_LEVEL, WALKS_LEVEL
 from ....ring.topology import Topology
 from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
-from ...reading.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
+from ...reading.pair_counts import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
 from ...router.records import incomplete_error
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec

@@ -23,7 +23,7 @@ from itertools import chain
 
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import position_in, token_of
-from ...reading.queries import counted_values
+from ...reading.pair_counts import counted_values
 from ...replication.pending import keys_locked
 from ...runtime.slices import with_pauses
 from ...statemachine.query_spec import QuerySpec, Sorting

@@ -13,7 +13,7 @@ from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
-from ...reading.queries import IndexCount
+from ...reading.pair_counts import IndexCount
 from ..planning.criteria_planning import QueryPlan
 from ..planning.plans import Plan, Reading
 from .scatter_gather import GatheredPage

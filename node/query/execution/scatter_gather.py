@@ -19,7 +19,7 @@ from ....api._internal.slicing import per_slice
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ...reading.queries import GroupCount
+from ...reading.pair_counts import GroupCount
 from ...router.failures import UNANSWERED
 from ...router.records import incomplete_error
 from ...router.response_memory import ResponseMemory, ResponseReservation

@@ -15,7 +15,7 @@ from ....api._internal.wire.positions import position_in
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
 from ....ring.topology import partition_of_group
-from ...reading.queries import GroupCount
+from ...reading.pair_counts import GroupCount
 from ...router.records import incomplete_error
 from ...statemachine.query_spec import AggregateSpec
 from ..planning.plans import Plan, Reading

@@ -24,7 +24,8 @@ from ...reading.aggregates import NodeAggregate, aggregate_in_slices
 from ...reading.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...reading.continued_counts import BY_INDEX, count_index
 from ...reading.filtered_queries import filtered_count, filtered_query
-from ...reading.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
+from ...reading.pair_counts import GroupCount, NodeCounts, count_in_slices
+from ...reading.queries import ReadTimes, RowsDamaged, query_in_slices
 from ...reading.united_indexes import read_as_one
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader

@@ -17,7 +17,7 @@ from ringhold.api.limits import KIB, MIB, TTL_MS_MAX, Limits
 from ringhold.node import config
 from ringhold.node.gateway.bulk import delete_range, first_notes, key_pages
 from ringhold.node.query.leader import sorting
-from ringhold.node.reading import projection, queries
+from ringhold.node.reading import pair_counts, projection, queries
 from ringhold.node.replication import lock_queues, predictions
 from ringhold.node.server import watch_call
 from ringhold.node.statemachine import branches, catalog, dedupe, history, instants, journals, parts, records, rehearsal
@@ -66,7 +66,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Group key": [values.VALUE_BYTES_MAX],
     "a node tests": [queries.TESTED_BYTES_PER_PAGE_MAX],
     "Expired records": [queries.EXPIRED_PER_PAGE_MAX],
-    "`ListIndexes`": [queries.INDEX_NAMES_PER_PAGE_MAX],
+    "`ListIndexes`": [pair_counts.INDEX_NAMES_PER_PAGE_MAX],
     "deleted by range": [records.RANGE_KEYS_MAX, records.RANGE_BYTES_MAX, delete_range.PARTITIONS_PER_PAGE],
     "deleted or patched": [key_pages.KEYS_PER_PAGE_MAX],
     "Changes of a watch": [positions.PAGE_BYTES_MAX],

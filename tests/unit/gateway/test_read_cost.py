@@ -11,7 +11,7 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import batches
-from ringhold.node.reading import queries
+from ringhold.node.reading import pair_counts, queries
 from ringhold.node.storage.memory import MemoryEngine, MemoryView
 from ringhold.ring.topology import group_of_partition
 
@@ -108,7 +108,8 @@ async def test_a_page_reads_few_records_beyond_its_size(rows_read):
 @virtual_time
 async def test_a_page_ends_when_it_has_tested_too_many_bytes(rows_read, monkeypatch, options):
     """The pages together still have each match once."""
-    monkeypatch.setattr(queries, "TESTED_BYTES_PER_PAGE_MAX", len(VALUE))
+    for module in (pair_counts, queries):
+        monkeypatch.setattr(module, "TESTED_BYTES_PER_PAGE_MAX", len(VALUE))
     async with small_cluster("a", "b") as cluster:
         await cluster.store(*(set_request(str(n), VALUE, {"n": n, "rest": n % 100}) for n in range(250)))
         request, found = query_request("n", None, None, None, None, {"rest": 7}), []

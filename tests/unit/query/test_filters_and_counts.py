@@ -14,7 +14,7 @@ from ringhold.api.client._core.wire import query_request
 from ringhold.api.client.operations import Where
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.reading import queries
+from ringhold.node.reading import pair_counts
 
 pytestmark = pytest.mark.long
 
@@ -84,7 +84,7 @@ async def test_the_work_for_a_page_is_limited() -> None:
 @virtual_time
 async def test_indexes_are_listed(counted_max: int, names_max: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each entry counts once, wherever the pages end."""
-    monkeypatch.setattr(queries, "INDEX_NAMES_PER_PAGE_MAX", names_max)
+    monkeypatch.setattr(pair_counts, "INDEX_NAMES_PER_PAGE_MAX", names_max)
     async with small_cluster(limits=Limits(page_counted_max=counted_max)) as cluster:
         await fill(cluster)
         entries: Counter[str] = Counter()

@@ -10,7 +10,7 @@ from support.rows import DictEngine, run_in_slices
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.wire.merge import response_bytes
 from ringhold.api.limits import MIB
-from ringhold.node.reading import filtered_queries, queries
+from ringhold.node.reading import filtered_queries, pair_counts, queries
 from ringhold.node.reading.filtered_queries import filtered_count, filtered_query
 from ringhold.node.reading.queries import NO_TTL, RowsDamaged
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
@@ -123,7 +123,7 @@ def test_a_page_tests_few_records_beyond_its_last_match(index):
 @pytest.mark.long
 @pytest.mark.parametrize("index", ["", "i"])
 def test_large_records_are_tested_one_in_a_slice_and_once_and_a_page_ends_by_their_size(index, monkeypatch):
-    for module in (filtered_queries, queries):
+    for module in (filtered_queries, pair_counts, queries):
         monkeypatch.setattr(module, "TESTED_BYTES_PER_PAGE_MAX", 8 * MIB)
     groups = range(1, 4)
     engine = engine_with([Row(b"%02d" % number, 1 + number % 3, False, padding=MIB - 100) for number in range(12)])
