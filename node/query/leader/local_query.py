@@ -1,7 +1,19 @@
 """Answers index queries and scans from the groups of this node. Start at `LocalQueries.query`.
 
-A query reads one *view*, a snapshot of the engine, in time slices (P4, P8). Concurrent queries share a view in a *pass*
-(passes.py). A query gets a timer only while it really waits, which few ever do.
+A gateway asks this node for the first matches in some groups. The node *selects* those that it may read, usually those
+for which it holds a leader's lease, and *refuses* the others, which the gateway then asks elsewhere. With no await in
+between, it opens a *view*, a snapshot of the engine. The view thus includes every acknowledged write (P4), and stays
+the same while the query reads it in short *slices*, between which other requests run (P8).
+
+The usual query passes three methods. `query` chooses how groups are selected. `_query_in_slot` admits the query, and
+gets it a view: the queries that arrive in one iteration of the event loop share one, and are called a *pass*
+(passes.py). `_query` refines the gateway's plan, reads the view (node/reading/), and builds the answer.
+
+A query that can't use a pass opens a view of its own (`_query_alone`). That is also where it waits for index rows that
+a large write has postponed, and starts over if a row is damaged or the engine has closed its view.
+
+`until` is always the query's deadline on the event loop's clock. Only a step that really waits sets a timer for it,
+because few queries ever wait. See docs/internals/query-execution.md.
 """
 
 import asyncio
@@ -49,24 +61,8 @@ from .passes import Passes
 from .running_sorts import RunningSorts
 from .sorting import sorted_query
 
-KEPT_VIEWS_MAX = 16
-"""Together with the views of running queries, these stay below the number of views that an engine allows."""
-
-KEPT_S_MAX = 3.0
-"""How long a view is kept. Higher serves slower callers, but an abandoned count keeps old rows alive for longer."""
-
-VIEW_AGE_S_MAX = 300.0
-"""An older view is not kept again. Else a caller that repeats a page would keep RocksDB from ever freeing its files."""
-
-
-WARMED_BYTES_MAX = MIB
-"""The most that one pause prefetches. A page may have room for only the first of many large records."""
-
-
-Result = TypeVar("Result")
-
 QUERIES_AT_ONCE_MAX = 32
-"""A query may keep an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
+"""The *slots* of running queries. Each may keep a view open, and the engine closes the oldest of too many."""
 
 LARGE_QUERIES_MAX = 2
 """The queries that may parse large records at once (P12). With two, one slow filter does not block all others."""
@@ -83,8 +79,23 @@ AGGREGATE_S_MAX = 0.2
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
 
+KEPT_VIEWS_MAX = 16
+"""The views that are kept between two pages of a count. With those of running queries, an engine allows them all."""
+
+KEPT_S_MAX = 3.0
+"""How long a view is kept. Higher serves slower callers, but an abandoned count keeps old rows alive for longer."""
+
+VIEW_AGE_S_MAX = 300.0
+"""An older view is not kept again. Else a caller that repeats a page would keep RocksDB from ever freeing its files."""
+
+PREFETCHED_BYTES_MAX = MIB
+"""The most that one pause prefetches. A page may have room for only the first of many large records."""
+
 INDEX_HAS_GAPS = "the index may lack records that match $ne: null"
 """Gateways recognize the refusal by these words, with which leaders of release 0.6.0 begin it too."""
+
+Result = TypeVar("Result")
+Pause: TypeAlias = Callable[[], Awaitable[None]]
 
 NO_MATCHES = NodeMatches((), has_more=False)
 NO_COUNTS: Sequence[GroupCount] = ()
@@ -99,18 +110,16 @@ class LeaseMissing(Exception):
 
 
 class NodeAnswer(NamedTuple):
-    """The first matches of some groups of one node, and the groups that it refused.
-
-    `behind_ms`: the matches include every write that was acknowledged at least this long before the read; None if
-    unknown. `lost`: the groups among `refused` of which this node has no healthy replica. `counts`: the result of a
-    query with `count_only`, which has no matches.
-    """
+    """The first matches of some groups of one node, and the groups that it refused."""
 
     answer: NodeMatches
     refused: Sequence[int]
     behind_ms: int | None = 0
+    """The matches include every write that was acknowledged at least this long before the read. None if unknown."""
     lost: Sequence[int] = ()
+    """The groups among `refused` of which this node has no healthy replica."""
     counts: Sequence[GroupCount] = ()
+    """The result of a query with `count_only`, which has no matches."""
 
 
 class SelectedGroups(Struct, frozen=True):
@@ -123,23 +132,38 @@ class SelectedGroups(Struct, frozen=True):
 
 Query: TypeAlias = Callable[[Sequence[int], QuerySpec], Coroutine[Any, Any, NodeAnswer]]
 SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
+"""A rule for which groups this node may read: `_select_with_lease`, `_select_led` or `_select_hosted`."""
+
 WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
+"""A query's rule and its groups. A pass selects only once for all queries that have the same."""
 
 
 class ViewedGroups(Struct, frozen=True):
-    """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
+    """The selected groups, and their in-memory state at the moment at which a view was opened.
 
-    `outlines` has the distinct catalogs of the groups, each with one of its groups, and `array_fields` the distinct
-    results of `ArrayFields.known`. `nested` and `gapless` have those of the attributes with these names.
+    The last four fields hold the distinct values among the groups, which usually all agree. None means unknown.
     """
 
     selected: SelectedGroups
     records: Mapping[int, object]
+    """The record of each replica, whose identity tells later whether the replica has been replaced."""
     times: ReadTimes
     outlines: Mapping[Outline | None, int]
+    """The catalogs of indexes, each with one group that has it."""
     array_fields: Collection[frozenset[int] | None]
+    """The indexed fields in which some record has had several values."""
     nested: Collection[frozenset[int] | None]
+    """The ids of the indexes that have had entries from nested arrays."""
     gapless: Collection[frozenset[int] | None]
+    """The ids of the indexes that have no gaps (`checked_for_gaps`)."""
+
+
+class KeptView(NamedTuple):
+    """A view that the pages of one count read, with the state of its groups, and the time at which it was opened."""
+
+    view: EngineView
+    viewed: ViewedGroups
+    opened_at: float
 
 
 class LocalQueries:
@@ -168,7 +192,8 @@ class LocalQueries:
 
     def led(self, partitions: int) -> Sequence[int]:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
-        if not self._passes.is_wanted((self._select_with_lease, self._led)):  # else the belief is of this iteration
+        is_recent = self._passes.is_wanted((self._select_with_lease, self._led))  # a query has just asked for them
+        if not is_recent:
             groups = range(group_of_partition(0), group_of_partition(partitions))
             self._led = tuple(self._groups.groups_led(groups))
         return self._led
@@ -177,7 +202,8 @@ class LocalQueries:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.
 
         The lease is checked and the view is opened without an await in between, so the view includes every acknowledged
-        write. Groups with damaged rows are refused. Raises Overloaded, TimeoutError, CatalogDiffers.
+        write. A leader without a lease has a majority confirm it, and tries again. Groups with damaged rows are
+        refused. Raises Overloaded, TimeoutError, CatalogDiffers.
         """
         if spec.result.sorting is not None and spec.result.sorting.id:
             return await self._sort_once(self.query, groups, spec, timeout_s)
@@ -187,6 +213,134 @@ class LocalQueries:
         except LeaseMissing as error:
             confirmed = await wait_until(until, self._confirm_leaders(error.groups))
         return await self._query_in_slot(groups, spec, partial(self._select_led, confirmed), until)
+
+    async def _query_in_slot(
+        self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
+    ) -> NodeAnswer:
+        """Admit a query, and run it in the view of a pass if possible, or else in its own.
+
+        Raises Overloaded at once if too many queries wait on this node, and LeaseMissing if `select` does.
+        """
+        now, slots = asyncio.get_running_loop().time, self._query_slots
+        arrived_at = now()
+        backlog = self._enter_backlog(arrived_at)
+        matches_per_slice = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
+        is_large_page = spec.limits.matches_max > matches_per_slice and not spec.result.count_only
+        has_slot = False
+        try:
+            # Admission. A query waits for postponed index rows before it takes a slot, or it would hold up others.
+            reads_index = spec.source.index or spec.source.all_indexes
+            waits_for_rows = reads_index and self._groups.writes_index_rows(groups)
+            if waits_for_rows:
+                await wait_until(until, self._groups.wait_for_index_rows(groups))
+            await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
+            has_slot = True
+
+            # A query that has waited for rows does not yield again, as the next command might postpone more.
+            if is_large_page and not waits_for_rows:
+                await wait_until(until, next_slice())  # small requests go first
+            may_keep_view = spec.result.progress is not None  # a count of one group, in several pages
+            if is_large_page or waits_for_rows or may_keep_view:
+                return await self._query_alone(groups, spec, select, until)
+
+            # The usual read, in the view of a pass.
+            wanted = select, tuple(groups)
+            failure: Exception | None = None
+            joined = self._passes.join(wanted)
+            try:
+                await self._passes.wait_for(joined)
+                if joined.view is not None and (viewed := joined.checked[wanted]) is not None:  # `_check_for_pass`
+                    return await self._query(joined.view, viewed, spec, until)
+            except (ViewClosed, RowsDamaged) as error:
+                failure = error
+            finally:
+                joined.leave()
+            return await self._query_alone(groups, spec, select, until, failure)
+        finally:
+            if has_slot:
+                slots.release()
+            self._backlog -= 1
+            ended_at = now()
+            self._backlog_limit.record(backlog, ended_at - arrived_at, ended_at)
+
+    def _enter_backlog(self, now: float) -> int:
+        """Count a new query among those that wait or run, and return their number. Raises Overloaded if too many do."""
+        is_limited = now < self._backlog_limit.until  # only while queries have been slow for a while
+        if is_limited and self._backlog + 1 > self._backlog_limit.limit:
+            self.refused += 1
+            raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
+        self._backlog += 1
+        return self._backlog
+
+    async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
+        """Run a query in an open view. If it meets damaged rows, start rebuilding their replica, and raise."""
+        groups = viewed.selected.groups
+        planned_source = spec.source
+        try:
+            # Refine the gateway's plan by what only the groups know about their indexes.
+            assumes_catalog = spec.source.index or spec.source.declared or spec.source.outdated_from
+            if assumes_catalog:
+                check_catalogs(view, viewed, spec)
+            if not groups:
+                return self._answer(viewed.selected, NO_MATCHES, NO_COUNTS)
+            allows_for_arrays = spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None)
+            if allows_for_arrays:  # if the index has none, less must be read (narrowing.py)
+                spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
+            spec = checked_for_gaps(spec, viewed)
+            spec = covered_count(spec, viewed)
+
+            # Read, with a pause after each slice.
+            spec, pause = self._with_pause(spec)
+            if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():  # seeks may be slow
+                await self._prefetch_seeks(groups, spec, until)
+            steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
+            result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
+        except RowsDamaged as error:
+            is_same_replica = self._replica_set.records[error.group] is viewed.records[error.group]
+            if is_same_replica:  # else the view shows one that was replaced meanwhile
+                self._replica_set.rebuild_from_peers(error.group, error.reason)
+            raise
+
+        # Answer.
+        if spec.result.aggregate is not None:  # its encoded subtotals travel as the row of a single match
+            found = NodeMatches([(b"", result.part)], has_more=False, examined=result.examined)
+            counts = result.counts
+        elif spec.result.count_only:
+            counts, examined = result
+            found = NO_MATCHES._replace(examined=examined)
+        else:
+            found, counts = result, NO_COUNTS
+        if spec.source is not planned_source:  # `narrowed` replaces this object only if it changes the ranges
+            found = found._replace(is_narrowed=True)
+        return self._answer(viewed.selected, found, counts)
+
+    def _answer(self, selected: SelectedGroups, found: NodeMatches, counts: Sequence[GroupCount]) -> NodeAnswer:
+        refused = selected.refused
+        lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
+        return NodeAnswer(found, refused, selected.behind_ms, lost, counts)
+
+    def _with_pause(self, spec: QuerySpec) -> tuple[QuerySpec, Pause]:
+        """Choose what a query awaits between its slices. Returns the query to run, and that pause.
+
+        Filters, aggregates and sorts give way to other requests for longer. While records may have to come from the
+        disk, the query also announces which it needs next, and the pause prefetches them.
+        """
+        is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
+        pause: Pause = next_slice if is_light else next_idle_slice
+        if not self._groups.page_warming.needs_keys():
+            return spec, pause
+        prefetcher = PagePrefetcher(engine=self._replica_set.engine, detector=self._groups.page_warming, pause=pause)
+        return replace(spec, announce=prefetcher.announce), prefetcher.pause
+
+    async def _prefetch_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
+        """Prefetch the place at which the query begins in each group."""
+        source = spec.source.by_index()[0]
+        firsts = source.ranges_in_order()[:1] if source.ranges else [source.bounds]
+        ranges = [each for first in firsts for each in replace(source, bounds=first).stored_ranges(groups)]
+        if cold_keys := self._groups.seek_warming.cold_keys(
+            [end if spec.source.descending else start for start, end in ranges]
+        ):
+            await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
     async def readable(self, groups: Sequence[int]) -> Sequence[int]:
         """Return those `groups` whose rows include every acknowledged write. Read them before the next await."""
@@ -203,73 +357,43 @@ class LocalQueries:
         return await self._query_in_slot(groups, spec, self._select_hosted, until)
 
     async def _sort_once(self, query: Query, groups: Sequence[int], spec: QuerySpec, timeout_s: float) -> NodeAnswer:
-        """Run a sort, or wait for the one that an earlier attempt began. The key tells apart the reads of one call."""
+        """Run a sort that has an ID, or wait for the same sort if an earlier attempt of the call has begun it.
+
+        One call may make several reads with the same ID, so the key also has what tells those apart.
+        """
         sorting = spec.result.sorting
         assert sorting is not None
         key = query, tuple(groups), sorting, spec.source.index, spec.result.with_records
         start = partial(query, groups, spec.with_result(sorting=replace(sorting, id=b"")))
         return await self._running_sorts.answer(key, start, timeout_s)
 
-    async def _query_in_slot(
-        self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
-    ) -> NodeAnswer:
-        """Run a query once a slot is free. Raises Overloaded at once if the backlog of this node is too long."""
-        now, limit = asyncio.get_running_loop().time, self._backlog_limit
-        arrived_at, backlog = now(), self._backlog + 1
-        if arrived_at < limit.until and backlog > limit.limit:
-            self.refused += 1
-            raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
-        self._backlog += 1
-        matches_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
-        needs_turn = spec.limits.matches_max > matches_max and not spec.result.count_only  # a large page yields first
-        may_share = not needs_turn and spec.result.progress is None
-        slots = self._query_slots
-        try:
-            if (spec.source.index or spec.source.all_indexes) and self._groups.writes_index_rows(groups):
-                # Waiting in a slot would hold up scans, and the queries of other partitions.
-                await wait_until(until, self._groups.wait_for_index_rows(groups))
-                needs_turn = may_share = False  # after another await, the next command may have postponed rows again
-            await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
-            try:
-                if needs_turn:
-                    await wait_until(until, next_slice())
-                failure = None
-                if may_share:
-                    wanted = select, tuple(groups)
-                    joined = self._passes.join(wanted)
-                    try:
-                        await self._passes.wait_for(joined)
-                        # Without a view or checked groups, it reads alone.
-                        if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
-                            return await self._query(joined.view, viewed, spec, until)
-                    except (ViewClosed, RowsDamaged) as error:
-                        failure = error
-                    finally:
-                        joined.leave()
-                return await self._query_alone(groups, spec, select, until, failure)
-            finally:
-                slots.release()
-        finally:
-            self._backlog -= 1
-            limit.record(backlog, (ended_at := now()) - arrived_at, ended_at)
-
     async def _query_alone(
-        self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float, failure: Exception | None
+        self,
+        groups: Sequence[int],
+        spec: QuerySpec,
+        select: SelectGroups,
+        until: float,
+        failure_in_pass: Exception | None = None,
     ) -> NodeAnswer:
-        """Read in views of its own, until one lasts. `failure` has ended the attempt in a pass, if there was one."""
-        damaged = [failure.group] if isinstance(failure, RowsDamaged) else []
-        views_closed = int(isinstance(failure, ViewClosed))
+        """Run a query in a view of its own, and start over in a new view if that fails.
+
+        A group with damaged rows is left out of later attempts, and refused. So is a group whose postponed index rows
+        are still unfinished after the wait. Raises Overloaded if the engine closes too many of the query's views.
+        """
+        damaged = [failure_in_pass.group] if isinstance(failure_in_pass, RowsDamaged) else []
+        views_closed = 1 if isinstance(failure_in_pass, ViewClosed) else 0
+        reads_index = spec.source.index or spec.source.all_indexes
         while views_closed < VIEWS_PER_QUERY_MAX:
             usable = without(damaged, groups)
             unfinished: Sequence[int] = ()
-            if (spec.source.index or spec.source.all_indexes) and self._groups.with_postponed_rows(usable):
+            if reads_index and self._groups.with_postponed_rows(usable):
                 unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
             viewed = self._viewed(select(without(unfinished, usable)))
             try:
                 answer = await self._query_in_own_view(viewed, spec, until)
             except ViewClosed:
                 views_closed += 1
-            except RowsDamaged as error:  # the other groups are read again without it
+            except RowsDamaged as error:
                 damaged.append(error.group)
             else:
                 return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=[*answer.lost, *damaged])
@@ -277,28 +401,38 @@ class LocalQueries:
         raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
 
     async def _query_in_own_view(self, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
-        """Run a query in a view of its own. A count in index order keeps that view for its next page."""
+        """Open a view, run a query in it, and close it.
+
+        The exception is a count of one group in index order, whose pages must all read the same records. It takes the
+        view that its previous page has kept, if there is one, and keeps it again unless the count is complete.
+        """
         groups, progress = viewed.selected.groups, spec.result.progress
         if progress is None or not groups or not progress.mark.startswith(BY_INDEX):
             with closing(self._open_view()) as view:
                 return await self._query(view, viewed, spec, until)
         kept = self._kept_views.take(groups[0], progress.mark)
-        view, viewed, opened_at = kept or (self._open_view(), viewed, asyncio.get_running_loop().time())
-        is_kept = False
+        if kept is None:
+            kept = KeptView(self._open_view(), viewed, asyncio.get_running_loop().time())
+        is_kept_again = False
         try:
-            answer = await self._query(view, viewed, spec, until)
+            answer = await self._query(kept.view, kept.viewed, spec, until)
             (count,) = answer.counts
-            is_kept = bool(count.last) and self._kept_views.keep(count.group, count.mark, view, viewed, opened_at)
+            has_next_page = bool(count.last)
+            is_kept_again = has_next_page and self._kept_views.keep(count.group, count.mark, kept)
         finally:
-            if not is_kept:
-                view.close()
+            if not is_kept_again:
+                kept.view.close()
         return answer
 
     def _open_view(self) -> EngineView:
         return self._groups.view()
 
     def _check_for_pass(self, wanted: WantedGroups) -> ViewedGroups | None:
-        """Select a query's groups for a shared view. None if it must wait, which must not delay the others."""
+        """Select a query's groups just before a pass opens its view.
+
+        Returns None if the query would have to wait for index rows or a lease. It then reads alone, so that it does
+        not delay the others.
+        """
         select, groups = wanted
         if self._groups.with_postponed_rows(groups):
             return None
@@ -348,6 +482,7 @@ class LocalQueries:
         return selected
 
     def _select_led(self, confirmed: frozenset[int], groups: Sequence[int]) -> SelectedGroups:
+        """Select the groups with a read lease, and those that this node still leads after it was `confirmed`."""
         led = self._groups.groups_with_read_lease(groups)
         if len(led) == len(groups):
             return SelectedGroups(led, ())
@@ -356,6 +491,7 @@ class LocalQueries:
         return SelectedGroups(led, without(led, groups))
 
     def _select_hosted(self, groups: Sequence[int]) -> SelectedGroups:
+        """Select the groups with a healthy replica on this node, for a stale read."""
         behind_ms: dict[int, int | None] = {}
         refused: list[int] = []
         for group in groups:
@@ -364,57 +500,6 @@ class LocalQueries:
             except NotLeader:
                 refused.append(group)
         return SelectedGroups(list(behind_ms), refused, max_behind_ms(behind_ms.values()))
-
-    async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
-        groups, refused = viewed.selected.groups, viewed.selected.refused
-        found, counts = NO_MATCHES, NO_COUNTS
-        planned = spec.source  # `narrowed` replaces this object only if it changes the ranges
-        try:
-            if spec.source.index or spec.source.declared or spec.source.outdated_from:
-                check_catalogs(view, viewed, spec)
-            if groups:
-                if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
-                    spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
-                spec = checked_for_gaps(spec, viewed)
-                spec = covered_count(spec, viewed)
-                pause: Callable[[], Awaitable[None]]
-                is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
-                pause = next_slice if is_light else next_idle_slice
-                if self._groups.page_warming.needs_keys():
-                    page = PagePrefetcher(
-                        engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause
-                    )
-                    spec, pause = replace(spec, announce=page.announce), page.pause
-                if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
-                    await self._prefetch_seeks(groups, spec, until)
-                steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
-                result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
-                if spec.result.aggregate is not None:
-                    part, counts, examined = result
-                    found = NodeMatches([(b"", part)], has_more=False, examined=examined)
-                elif spec.result.count_only:
-                    counts, examined = result
-                    found = NO_MATCHES._replace(examined=examined)
-                else:
-                    found = result
-        except RowsDamaged as error:
-            is_same_replica = self._replica_set.records[error.group] is viewed.records[error.group]
-            if is_same_replica:  # else the view shows one that was replaced meanwhile
-                self._replica_set.rebuild_from_peers(error.group, error.reason)
-            raise
-        lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
-        found = found if spec.source is planned else found._replace(is_narrowed=True)
-        return NodeAnswer(found, refused, viewed.selected.behind_ms, lost, counts)
-
-    async def _prefetch_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
-        """Prefetch the place at which the query begins in each group."""
-        source = spec.source.by_index()[0]
-        firsts = source.ranges_in_order()[:1] if source.ranges else [source.bounds]
-        ranges = [each for first in firsts for each in replace(source, bounds=first).stored_ranges(groups)]
-        if cold_keys := self._groups.seek_warming.cold_keys(
-            [end if spec.source.descending else start for start, end in ranges]
-        ):
-            await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
     def _indexes_of(self, group: int) -> tuple[Outline, ArrayFields] | tuple[None, None]:
         """A group's indexes and multikey fields. None for an unreadable catalog, which only index queries report."""
@@ -440,7 +525,12 @@ def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> N
 
 
 def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
-    """Lets a sort skip its scan if `$ne: null` proves an entry. Raises InvalidRequest if a query lacks that proof."""
+    """Check whether the index has an entry for every match of the query.
+
+    A *gap* is a record that matches `$ne: null` but has no index entry, such as one with NaN. If no group has gaps and
+    the filter excludes null in the first sort field, the returned query lets an indexed sort skip its scan for
+    unindexed records. Raises InvalidRequest if the plan needs an index without gaps and a group may have one.
+    """
     sorting = spec.result.sorting
     if sorting is None and not spec.test.needs_gapless_index:
         return spec
@@ -455,7 +545,11 @@ def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
 
 
 def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
-    """Drops the filter if the entries prove it. A count that must still read records gets a smaller page."""
+    """Let a count skip the records if its filter is *covered*: each selected index entry proves a match.
+
+    An entry from a nested array proves nothing, so the filter is dropped only if no group has had one. A count that
+    must still read records gets a smaller page. Any other query is returned unchanged.
+    """
     if not (spec.test.is_covered and spec.result.count_only):
         return spec
     index_id = spec.source.declared.get(spec.source.index)
@@ -475,6 +569,11 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
 def steps_of(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
 ) -> Sliced[NodeMatches | NodeCounts | NodeAggregate]:
+    """Choose the computation that reads the view for this kind of query. It runs only when the caller advances it."""
+    is_listing = spec.result.aggregate is None and spec.result.sorting is None and not spec.result.count_only
+    if is_listing:
+        read = query_in_slices if spec.test.filter is None else filtered_query
+        return read(view, groups, spec, times)
     if spec.result.aggregate is not None:
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
@@ -482,13 +581,13 @@ def steps_of(
     if spec.result.sorting is not None:
         sort = sorted_query if spec.result.sorting.index is None else indexed_sort
         return sort(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
-    if spec.result.count_only and spec.source.index:
+    if spec.source.index:
         return count_index(view, groups, spec, times)
     if spec.test.filter is not None:
-        return (filtered_count if spec.result.count_only else filtered_query)(view, groups, spec, times)
-    if not spec.result.count_only:
-        return query_in_slices(view, groups, spec, times)
-    return (count_all_indexes if spec.source.all_indexes else count_in_slices)(view, groups, spec, times)
+        return filtered_count(view, groups, spec, times)
+    if spec.source.all_indexes:
+        return count_all_indexes(view, groups, spec, times)
+    return count_in_slices(view, groups, spec, times)
 
 
 def count_all_indexes(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:
@@ -526,48 +625,52 @@ class PagePrefetcher:
     `announce` is the query's `QuerySpec.announce`, and `pause` replaces the given one. See storage/cold_reads.py.
     """
 
-    def __init__(self, *, engine: Engine, warming: ColdReadDetector, pause: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, *, engine: Engine, detector: ColdReadDetector, pause: Pause) -> None:
         self._engine = engine
-        self._warming = warming
+        self._detector = detector
         self._pause = pause
         self._keys: Sequence[bytes] = ()
 
     def announce(self, keys: Sequence[bytes]) -> Sliced[None]:
-        self._keys = self._warming.cold_keys(keys)
+        self._keys = self._detector.cold_keys(keys)
         if self._keys:
             yield NEEDS_PAUSE
 
     async def pause(self) -> None:
         keys, self._keys = self._keys, ()
         if keys:
-            await self._engine.warm(keys, bytes_max=WARMED_BYTES_MAX)
+            await self._engine.warm(keys, bytes_max=PREFETCHED_BYTES_MAX)
         await self._pause()
 
 
 class KeptViews:
     """Keeps the view of a count for its next page, so that a large partition is counted quickly even under writes.
 
-    Without its view, a count starts the partition over. Several counts may keep a view for the same group and mark.
+    Without its view, a count starts the partition over. A view is found by its group and the count's *mark*, which
+    names the revision that it reads (continued_counts.py). Several counts may keep a view for the same group and mark.
     """
 
     def __init__(self) -> None:
-        self._kept: dict[EngineView, tuple[int, bytes, ViewedGroups, float, asyncio.TimerHandle]] = {}
+        self._kept: dict[EngineView, tuple[int, bytes, KeptView, asyncio.TimerHandle]] = {}
 
-    def keep(self, group: int, mark: bytes, view: EngineView, viewed: ViewedGroups, opened_at: float) -> bool:
-        """Take over a view, unless there is no room. Evicting the oldest would make many counts all lose theirs."""
+    def keep(self, group: int, mark: bytes, kept: KeptView) -> bool:
+        """Take over a view for KEPT_S_MAX. Returns False if it is too old, or there is no room.
+
+        No other view is evicted, because many concurrent counts would then all lose theirs.
+        """
         loop = asyncio.get_running_loop()
-        if len(self._kept) >= KEPT_VIEWS_MAX or loop.time() >= opened_at + VIEW_AGE_S_MAX:
+        if len(self._kept) >= KEPT_VIEWS_MAX or loop.time() >= kept.opened_at + VIEW_AGE_S_MAX:
             return False
-        self._kept[view] = group, mark, viewed, opened_at, loop.call_later(KEPT_S_MAX, self._drop, view)
+        self._kept[kept.view] = group, mark, kept, loop.call_later(KEPT_S_MAX, self._drop, kept.view)
         return True
 
-    def take(self, group: int, mark: bytes) -> tuple[EngineView, ViewedGroups, float] | None:
+    def take(self, group: int, mark: bytes) -> KeptView | None:
         """Hand out a kept view, which the caller must close or keep again. The engine may have closed it already."""
-        for view, (kept_group, kept_mark, viewed, opened_at, timer) in self._kept.items():
+        for kept_group, kept_mark, kept, timer in self._kept.values():
             if (kept_group, kept_mark) == (group, mark):
                 timer.cancel()
-                del self._kept[view]
-                return view, viewed, opened_at
+                del self._kept[kept.view]
+                return kept
         return None
 
     def _drop(self, view: EngineView) -> None:
