@@ -49,6 +49,23 @@ async def test_the_advised_index_has_the_path_that_the_records_have():
 
 @pytest.mark.long
 @virtual_time
+async def test_an_index_that_has_the_right_spelling_is_not_advised_again():
+    """An index of other records is no substitute."""
+    async with client_of() as client:
+        await client.set("f/1", '{"Sepal.Length": 6}')
+        wrong = {"Sepal.Length": {"$gt": 5}}
+        await client.create_index("elsewhere", prefix="g/", fields=[r"Sepal\.Length"])
+        await client.create_index("partial", prefix="f/", fields=[r"Sepal\.Length"], filter={"kind": "iris"})
+        with pytest.raises(InvalidRequest, match=r"needs a backslash.*To create an index"):
+            await client.query(wrong, prefix="f/").first()
+        await client.create_index("advised", prefix="f/", fields=[r"Sepal\.Length"])
+        with pytest.raises(InvalidRequest, match=r"in JSON\. Index 'advised' has that spelling$") as raised:
+            await client.query(wrong, prefix="f/").first()
+        assert "fields" not in raised.value.details
+
+
+@pytest.mark.long
+@virtual_time
 async def test_a_path_that_the_records_have_is_sampled_only_once(monkeypatch):
     """A program may catch the error, and then scan."""
     scopes, records = [], AsyncSampler.records

@@ -193,10 +193,13 @@ class AsyncDiagnostics:
         if self.has_model or not self.may_sample or not self._is_new("advice", fields):
             return error
         sample = await self._sampler.records(self.scope)
-        corrected = sample.corrected_advice(error)
-        if corrected is not error or not sample.documents:  # only advice that has proved right needs no further sample
+        is_refuted = sample.refutes_advice(error)
+        if is_refuted or not sample.documents:  # only advice that has proved right needs no further sample
             self.sender.check_history.release("advice", fields)
-        return corrected
+        if not is_refuted:
+            return error
+        indexes = await self._sampler.indexes() or {}
+        return sample.corrected_advice(error, to_bytes("prefix", self.scope.prefix or b""), indexes.values())
 
     async def after_page(self, request: "QueryRequest", matches: Sequence[Any]) -> None:
         """Checks the filter, the projection and the order of a query that has results."""

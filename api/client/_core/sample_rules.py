@@ -23,7 +23,7 @@ from ...errors import InvalidRequest
 from ..operations import Filter
 from ..results import Match
 from .call_rules import is_number, sort_field, values_in
-from .declared_indexes import DeclaredIndex
+from .declared_indexes import DeclaredIndex, DeclaredIndexState
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
@@ -132,18 +132,30 @@ class RecordSample:
                     return path_text(meant)
         return None
 
-    def corrected_advice(self, error: InvalidRequest) -> InvalidRequest:
-        """Corrects the index that INDEX_NEEDED suggests. The planner knows the query, but not the records."""
+    def refutes_advice(self, error: InvalidRequest) -> bool:
+        """Whether INDEX_NEEDED suggests an index on a path that the records spell differently."""
+        return any(self.literal_spelling(names_of(path)) for path in suggested_fields(error).values())
+
+    def corrected_advice(
+        self, error: InvalidRequest, prefix: bytes, indexes: Iterable[DeclaredIndex]
+    ) -> InvalidRequest:
+        """Corrects the index that INDEX_NEEDED suggests. The planner knows the query, but not the records.
+
+        If the corrected index is among the `indexes`, only the query must change, and the result suggests none.
+        """
         fields = suggested_fields(error)
         spellings = {text: (path, self.literal_spelling(names_of(path))) for text, path in fields.items()}
         corrected = {text: text.replace(path, meant, 1) for text, (path, meant) in spellings.items() if meant}
-        if not corrected:
-            return error
+        problems = "; ".join(dots_mistake(path, meant) for path, meant in spellings.values() if meant)
+        needed = tuple(corrected.get(each, each) for each in fields)
+        for index in indexes:
+            if index.fields[: len(needed)] == needed and has_all_records(index, prefix):
+                details = {name: value for name, value in error.details.items() if name != "fields"}
+                return InvalidRequest(error.reason, f"{problems}. Index {index.name!r} has that spelling", details)
         message = f"{error.message} "
         for text, right in corrected.items():
             message = message.replace(f"--field {shlex.quote(text)} ", f"--field {shlex.quote(right)} ")
-        problems = "; ".join(dots_mistake(path, meant) for path, meant in spellings.values() if meant)
-        details = error.details | {"fields": json.dumps([corrected.get(it, it) for it in fields], ensure_ascii=False)}
+        details = error.details | {"fields": json.dumps(needed, ensure_ascii=False)}
         return InvalidRequest(error.reason, f"{problems}. Also, {message.rstrip()}", details)
 
     def _type_mistakes(self, use: FieldUse) -> Iterator[str]:
@@ -215,6 +227,12 @@ class RecordSample:
 def dots_mistake(path: str, meant: str) -> str:
     advice = f"write {meant}, or {json.dumps(meant, ensure_ascii=False)} in JSON"
     return f"no sampled record has the field {path!r}: a dot within a name needs a backslash, so {advice}"
+
+
+def has_all_records(index: DeclaredIndex, prefix: bytes) -> bool:
+    """Whether the index covers every record under `prefix`, or will once it is built."""
+    is_abandoned = index.state in (DeclaredIndexState.FAILED, DeclaredIndexState.DROPPING)
+    return prefix.startswith(index.prefix) and index.filter is None and not is_abandoned
 
 
 def suggested_fields(error: InvalidRequest) -> dict[str, str]:
