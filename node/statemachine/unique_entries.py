@@ -90,27 +90,29 @@ class UniqueEntries:
     def check_operations(self, operations: Sequence[Operation], grants: Grants, staged: StagedBatch) -> None:
         """Check that a command which is not a transaction has a grant for each entry that it may gain.
 
-        Otherwise it raises NotApplied with NEEDS_CLAIMS and the entries to claim. It runs before any operation, and
-        looks only at the operations and the index, because a command that may pause can't be undone.
+        Otherwise it raises NotApplied with NEEDS_CLAIMS and the entries to claim. Whether a grant permits the entry
+        is left to `refusal`. This check comes before any operation runs: a long command is applied in slices, with
+        pauses for other work, and its earlier slices can't be undone.
         """
         names = self.names(staged)
+        # The unique entries that the command writes, each with its record. The dict serves as an ordered set.
         written = {
             RecordEntry(entry, key): None
             for kind, key, rest in operations
             for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
             if name_of(entry) in names
         }
-        ungranted = {each for each in written if not (each.entry in grants and covers(grants[each.entry], each.key))}
-        if not ungranted:
+        undecided = {each for each in written if not (each.entry in grants and covers(grants[each.entry], each.key))}
+        if not undecided:  # no unique entry is written, or the gateway has permitted or denied each (step 3)
             return
         prepare_lookups([self._index_prefix + each.entry + each.key for each in written], staged)
-        new = [each for each in written if not self.has(each.entry, each.key, staged)]
-        if ungranted.isdisjoint(new):  # a record needs no grant for an entry that it has already
+        gained = [each for each in written if not self.has(each.entry, each.key, staged)]
+        if undecided.isdisjoint(gained):  # a record needs no grant for an entry that it has already
             return
-        # Each claim must name all records that the command writes with its entry, also one that has it now.
-        to_claim = {each.entry for each in new}
-        gained = [UniqueEntry(entry=each.entry, key=each.key) for each in written if each.entry in to_claim]
-        raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=gained)).SerializeToString())
+        # Step 1: ask for claims. Each must name all records written with its entry, also one that has it already.
+        to_claim = {each.entry for each in gained}
+        claimants = [UniqueEntry(entry=each.entry, key=each.key) for each in written if each.entry in to_claim]
+        raise NotApplied(Verdict.NEEDS_CLAIMS, Report(then=Report.OfBranch(gained=claimants)).SerializeToString())
 
     def refusal(self, after: StagedBatch, before: StagedBatch, grants: Grants) -> bytes:
         """The effect that refuses one operation, whose tentative changes are in `after`. Empty if it may be applied."""
@@ -184,9 +186,10 @@ class UniqueEntries:
 
 
 def covers(grant: Grant, key: bytes) -> bool:
-    """Whether a grant answers if the key may gain its entry, so that asking the gateway again would not help.
+    """Whether a grant permits *or denies* this key its entry. False means that the gateway must be asked again.
 
-    The answer is yes or no. A grant without keys has a holder, or exceeds the limit on the grants of a command.
+    A grant permits a key that it lists, unless a rival has the entry. It denies all keys if it lists none: the entry
+    has a holder, or the command has too many grants. It denies an unlisted key if its list is full.
     """
     keys = grant.keys[:]
     return key in keys or not keys or len(keys) >= CANDIDATES_MAX
@@ -255,9 +258,13 @@ def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
 
 
 def written_content(kind: int, rest: bytes) -> bytes:
-    """The *content* (index entries, then value) in which an operation has its derived entries. Empty if it has none."""
-    if kind & ~CONDITIONAL in (PATCH, EDIT):
+    """The *content* (index entries, then value) that has the entries which an operation writes. Empty if there is none.
+
+    `kind` is an opcode, plus the bit CONDITIONAL if there is a condition. `rest` holds the condition, the TTL and the
+    *operand*, which `split_operation` returns in this order (operations.py). A Set's operand is its content.
+    """
+    if kind & ~CONDITIONAL in (PATCH, EDIT):  # the operand has the content that the leader has computed
         return computed_content(split_operation(kind, rest)[2])
-    if kind & ~CONDITIONAL == INDEX_RECORD:
+    if kind & ~CONDITIONAL == INDEX_RECORD:  # of an index build; the operand is a catalog stamp, then only entries
         return with_derived(NO_INDEXES, split_operation(kind, rest)[2][NUMBER_BYTES:])
     return b"" if kind == REFUSE else record_content(kind, rest)
