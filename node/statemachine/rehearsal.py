@@ -6,10 +6,13 @@ command in memory, a *rehearsal*, on the rows that it expects after its pending 
 then, the replicas reject the command and the router retries it. A wrong prediction therefore costs a retry, never a
 wrong result.
 
-`Rehearsal` only predicts the rows after a command, from which later patches start. `PatchingRehearsal` also computes
-the results; its `_step` shows the path of one patch. An operation is (kind, key, rest). A *row* is a stored record: a
-head with its versions, then its *content*, which is its index entries and its value. Methods that return `Sliced` are
-generators, which yield amounts of work so that their caller can pause. See docs/internals/query-execution.md.
+`Rehearsal` predicts the rows after a command that has its additions. `PatchingRehearsal` computes the additions. It
+inherits the loops and replaces `_step`, so a patch goes `compute`, `_run_plain`, its `_step`, `_result`, `_change`.
+
+An operation is (kind, key, rest). A *row* is a stored record: a head with its versions, then its *content*, which is
+its index entries and its value. A *grant* says which keys may take a value of a unique index (unique_entries.py). Most
+commands have none, and skip all code about grants. Methods that return `Sliced` are generators, which yield amounts of
+work so that their caller can pause. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Sequence
@@ -114,7 +117,7 @@ class Rehearsal:
         self._read = read
         self._revision = revision
         self.bytes_read = 0
-        # These three are used only if the command has grants to gain values of unique indexes (unique_entries.py).
+        # These three are used only if the command has grants.
         self._grants: Grants = {}
         self._own_keys: set[bytes] = set()
         self._parsed_entries: dict[bytes, set[bytes]] = {}
@@ -123,7 +126,7 @@ class Rehearsal:
         """Predict the rows after operations that have their additions already. Raises Damaged."""
         try:
             yield from self._run(operations)
-        except (OtherBase, ReadTooMuch):  # a guard fails or the rows are too large, so no change is predicted
+        except (OtherBase, ReadTooMuch):  # a patch has no result for its row, or the rows are too large
             self.changes.clear()
 
     def _run(self, operations: Sequence[Operation]) -> Sliced[None]:
@@ -131,16 +134,16 @@ class Rehearsal:
 
     def _run_plain(self, operations: Sequence[Operation]) -> Sliced[None]:
         """Run independent operations. One that is refused does not affect the others."""
-        if grants := self._transaction_step.decide.grants:
+        if grants := self._transaction_step.decide.grants:  # even a plain command gets these by a two-phase commit
             self._grants = {grant.entry: grant for grant in grants}
             self._own_keys = {key for _, key, _ in operations}
         for position, operation in enumerate(operations):
             yield from self._step(position, operation)
 
     def _run_transaction(self, operations: Sequence[Operation]) -> Sliced[None]:
-        """Run the comparisons, and then each branch that the replicas may choose, so that its patches get results.
+        """Run the comparisons, and then each branch that the replicas may choose.
 
-        The changes are kept only if the branch is certain, and none of its operations is refused.
+        Even a branch whose `changes` are dropped must run, because `PatchingRehearsal._step` collects its additions.
         """
         _, _, sizes = operations[0]  # a header; the comparisons and the branches `then` and `otherwise` follow it
         comparison_count, then_count = BRANCH_SIZES.unpack(sizes)
@@ -152,7 +155,8 @@ class Rehearsal:
 
         fails_elsewhere = self._transaction_step.decide.comparisons_fail
         comparisons_hold = not fails_elsewhere and (yield from self._all_pass(comparisons))
-        # A prepared part depends on the comparisons of other partitions, and only the replicas compare ranges.
+        # Comparisons in other partitions, and those of ranges, can't be tested here and may still choose `otherwise`.
+        # If a range can only choose an empty `otherwise`, that needs no additions, and `then` is the best guess.
         is_prepare = self._transaction_step.HasField("prepare")
         is_branch_uncertain = is_prepare or (bool(otherwise) and compares_ranges(operations))
         if not comparisons_hold:
@@ -199,7 +203,7 @@ class Rehearsal:
         return row
 
     def _change(self, operation: Operation, row: bytes) -> bool:
-        """Note in `changes` what an operation does to its row. Returns False if it is refused. Raises OtherBase."""
+        """Reduce an operation to a plain Set or Delete, noted in `changes`. False if refused. Raises OtherBase."""
         kind, key, rest = operation
         try:
             plain = to_plain_operation(kind, rest, row)
@@ -229,8 +233,9 @@ class Rehearsal:
         return bool(refusal_by_grants(gained, self._grants, self._has_entry))
 
     def _has_entry(self, entry: bytes, key: bytes) -> bool:
-        if key not in self._own_keys:
-            return True  # a grant names a key outside of its command only if the gateway has found the entry there
+        """Whether a record has an index entry by now. `key` is written by the command, or is listed in a grant."""
+        if key not in self._own_keys:  # a grant lists a key that the command does not write only if it has the entry
+            return True
         if key not in self._parsed_entries:
             row = self.changes[key] if key in self.changes else self._read(key)
             self._parsed_entries[key] = entries_in(row[ROW_HEAD_BYTES:] or NO_INDEXES)
@@ -240,8 +245,7 @@ class Rehearsal:
 class PatchingRehearsal(Rehearsal):
     """A rehearsal that computes each patch that it reaches. `logged_bytes` is the command's size without results.
 
-    A command has limits on its size, its work and its unique values. Once it reaches one of them, all its further
-    patches are refused as TOO_MUCH.
+    Once a command reaches its limit on size, work or unique values, all its further patches are refused as TOO_MUCH.
     """
 
     def __init__(
@@ -376,10 +380,7 @@ class PatchingRehearsal(Rehearsal):
         return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
-        """Whether a value matches a filter. Raises TooMuchWork.
-
-        The limit is checked beforehand, so a command always tests its first record, unless a pattern takes seconds.
-        """
+        """Whether a value matches a filter. Raises TooMuchWork; for the first record, only if a pattern is too slow."""
         if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
         steps = wanted.matches_sliced(value)
@@ -410,8 +411,8 @@ def needs_result(patch: Operation, row: bytes) -> bool:
     """Whether the replicas will ask for a patch's result. They don't if its condition fails or it lacks a record."""
     kind, _, rest = patch
     try:
-        to_plain_operation(kind, rest, row)
-    except OtherBase:  # it has looked for a result that fits this row
+        to_plain_operation(kind, rest, row)  # evaluate the patch as a replica would, but before it has a result
+    except OtherBase:  # raised for a missing result as for a wrong guard, so the evaluation has asked for one
         return True
     except Refused:
         return False
