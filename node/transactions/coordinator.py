@@ -8,7 +8,8 @@ Phases 1 and 2 are one *attempt* (`_attempt`). If it meets a lock, its parts are
 `transact` calls `_decide`, and then `_with_results` for phase 3.
 
 A write to one partition takes the same phases if it gives a record a new value in a unique index. Its parts then lock
-the *claims* of these values, which other partitions store. The end of the class deals with such writes.
+the *claims* of these values: rows in other partitions that say which keys may have a value. The last two sections of
+the class deal with such writes, and a reader can skip them at first.
 
 All that the coordinator keeps in memory only saves work. If this node fails, the leaders of the parts ask the home
 for the decision and finish them (resolver.py). See docs/internals/transactions.md.
@@ -156,20 +157,26 @@ class Coordinator:
     # Phases 1 and 2: prepare and decide.
 
     async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
-        """Make attempts until the request has a final verdict. Usually the first one gets it."""
-        if plan.operations_by_group:
+        """Make attempts until the request has a final verdict. Usually the first one gets it.
+
+        The usual request has no unique values, conflicts or `validation`, so nothing before `_attempt` affects it.
+        """
+        if plan.operations_by_group:  # a transaction: guess its claims, to lock them together with its records
             await self._predictor.predict(plan)
         keys = set(plan.keys)
         if not self._keys_in_use.keys().isdisjoint(keys):
-            plan.learn_conflict()  # with another request on this node, so even the first attempt expects locks
+            plan.learn_conflict()  # a *conflict*: another request wants one of the keys, here one on this node
         for key in keys:
             self._keys_in_use[key] = self._keys_in_use.get(key, 0) + 1
         failures = 0
         try:
             while True:
+                # After a conflict, a compared version has often changed. Then just store that it has failed.
                 if plan.conflicts and await self._has_failed_condition(plan, deadline):
                     plan = plan_failed_comparison(plan)
-                plan, prepare = await observe_queries(plan, validation)  # usually `prepare` is `prepare_attempt`
+                # `prepare` is phase 1, usually `prepare_attempt`. A `validation` checks that the transaction's queries
+                # still have their results: once here, and again in the `prepare` that is returned for it.
+                plan, prepare = await observe_queries(plan, validation)
                 began_at = self._router.clock.now()
                 try:
                     return await self._attempt(plan, deadline, prepare)
@@ -227,20 +234,23 @@ class Coordinator:
         return self._conclude_attempt(plan, parts, command, applied)
 
     def _conclude_attempt(self, plan: CommitPlan, parts: AttemptParts, command: Command, applied: Applied) -> Decided:
-        """Read the home's answer, and abort the parts that it does not commit. Raises TryAgain unless it is final."""
+        """Read the home's answer, and abort the parts that it does not commit. Raises TryAgain unless it is final.
+
+        Usually the verdict is APPLIED and the decision lists all parts, so none of the branches is taken.
+        """
         outcome = read_outcome(applied)
         has_lost_rows = outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details
-        if has_lost_rows:  # the command was repeated, and its outcome was kept without the rows
+        if has_lost_rows:  # a resent read got a stored outcome without its rows; this verdict makes it read again
             outcome = msgspec.structs.replace(outcome, verdict=Verdict.ATTEMPT_ENDED)
         decision = self._decision_in(outcome)
         if unlisted := parts.names_besides({part.id for part in decision.parts[:]}):
-            # The decision may be that of an earlier attempt. If it is this one's, the home has finished its own parts.
+            # A retried request may get an earlier attempt's decision. Only its own finishes its parts in the home.
             is_own = decision.attempt == parts.attempt
             self._abort_later([name for name in unlisted if not (is_own and name.group == plan.home)])
         if outcome.verdict is Verdict.NEEDS_CLAIMS:
             plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
         if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
-            raise given_up()
+            raise given_up()  # a TryAgain: only this attempt is given up, not the request
         self.decided += 1
         return Decided(command, applied, outcome, decision)
 
@@ -459,7 +469,7 @@ class Coordinator:
         """Run one attempt for the claims of all commands, and beside it one for each command, all in one slot."""
         owner, clock = plans[0].command.owner, self._router.clock
         try:
-            if len(plans) == 1:
+            if len(plans) == 1:  # nothing to share; `_run_sharing` also comes here to run a command alone
                 return [await self._run_in_home(plans[0], deadline)]
             await self._acquire_slot(owner, deadline)
         except RingholdError as error:
@@ -470,7 +480,7 @@ class Coordinator:
 
         async def claim() -> None:
             await self._commit_shared(shared, deadline)
-            slot.close()  # release it now, because a command that goes on alone may need a slot of its own
+            slot.close()  # release the slot of the `with` below early: a command that goes on alone may need one
 
         async def run_commands() -> list[Applied | RingholdError]:
             return await asyncio.gather(*(self._run_sharing(plan, shared, deadline) for plan in plans))
@@ -502,7 +512,7 @@ class Coordinator:
             shared.stop_waiting_for(plan)
         await shared.ended.wait()
         plan.shared_until = -inf  # an attempt of its own loses its locks as early as any other
-        return (await self._run_together([plan], deadline))[0]
+        return (await self._run_together([plan], deadline))[0]  # one plan runs alone, so this does not recurse
 
 
 def with_merged_results(
