@@ -116,7 +116,7 @@ class PageCall(ReadCall[Result]):
     """
 
     lane = "queries"
-    _is_small = False  # whether recent lookups of this shape had small responses
+    _is_small = False  # whether recent lookups like this one had small responses (`as_coalesced_lookup`)
 
     def __init__(
         self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
@@ -124,6 +124,7 @@ class PageCall(ReadCall[Result]):
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
         self._query = request
+        # `accept` converts a merged page as `_accept`, a coalesced one as `result_of`, and a gateway's as `_parse`.
         self.result_of = self._accept = accept
         self._route = Route.GATEWAY
         self._leaders_to_ask: Sequence[str] = ()
@@ -132,7 +133,7 @@ class PageCall(ReadCall[Result]):
         self.may_be_coalesced = context.config.coalesce
 
     def start(self, now: float) -> Effect[Result]:
-        """Chooses the leaders if a gateway has offered that, and the query and the cluster allow it."""
+        """Chooses the leaders if that was offered and the request's options allow partial results (`has_shares`)."""
         routing, offer = self._context.routing, self._context.partial_results_offer
         is_offered = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
         is_paused = now < offer.paused_until
@@ -189,8 +190,9 @@ class PageCall(ReadCall[Result]):
         """Merges the partial results of all leaders. Returns None if they do not add up to a complete page."""
         routing, results = self._context.routing, self._partial_results
         if not has_each_partition_once(results, routing.partition_count):
-            is_lookup_through_claim = not any(each.share.partitions for each in results)
-            if not is_lookup_through_claim:
+            # Leaders name no partitions if only a gateway can answer, as for a unique value or a sort in memory.
+            all_declined = not any(each.share.partitions for each in results)
+            if not all_declined:
                 routing.observe_moved_leader()
             return None
         page = merge_partial_results(self._query, results)
@@ -262,14 +264,14 @@ class PageCall(ReadCall[Result]):
     def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """Returns the query as a lookup that can be coalesced with others, or None if it is not an equality.
 
-        `shapes` records, for each kind of lookup, whether its responses are small enough to coalesce. If this call is
-        sent alone after all, its response updates that record.
+        Lookups that differ only in their value have one *shape*. `shapes` suspends the coalescing of a shape after a
+        large response, until `suspended_for` small ones have come. If this call is sent alone, its response counts too.
         """
         if (lookup := lookup_of(self._query, self._timeout_s)) is not None:
             observe_response = partial(observe, shapes, lookup)
             self._accept = self._parse = partial(_observe_and_accept, observe_response, self._accept)
-            shape = shapes.get(lookup.shape)
-            self._is_small = shape is not None and not shape.suspended_for
+            state = shapes.get(lookup.shape)
+            self._is_small = state is not None and not state.suspended_for
         return lookup
 
     def for_group(self, group: LookupGroup, lookups: Sequence[CoalescedLookup]) -> Call[None]:
@@ -339,12 +341,9 @@ def has_each_partition_once(results: Sequence[PageResponse], partitions: int) ->
 
 
 def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> MergedPage | None:
-    """Merges partial results into the page that a gateway would have returned.
-
-    Returns None if one of them is invalid, or if the leaders understood the query differently.
-    """
+    """Merges partial results into a gateway's page. None if one is invalid, or the leaders disagree on the query."""
     first = results[0]
-    checksum = first.share.query_checksum  # it covers the ids of declared indexes
+    checksum = first.share.query_checksum  # identifies the query and its indexes, and ties a page token to them
     is_of_index = isinstance(first, kv_pb2.GetByIndexResponse)
     answers: list[NodeMatches] = []
     page_sizes: list[int] = []
@@ -353,14 +352,15 @@ def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> Merg
         share, stored = each.share, each.stored  # each access to a message makes an object
         if share.query_checksum != checksum or stored.format != STORED_FORMAT:
             return None
-        answers.append(NodeMatches(matches_in(stored), share.has_more, 0, share.read_until))
+        answers.append(NodeMatches(matches_in(stored), share.has_more, 0, share.read_until))  # 0: `examined`, unused
         page_sizes.append(share.page_bytes_max)
         epoch = max(epoch, each.topology_epoch)
         examined += each.examined
     response = type(first)()
     response.topology_epoch = epoch
     response.examined = examined
-    if not isinstance(first, kv_pb2.ScanResponse):  # all have read the same index, but 0.3.0 makes no offer
+    # `join_offer` permits coalescing such lookups. Nodes of 0.3.0 leave it empty, and `max` picks one that is set.
+    if not isinstance(first, kv_pb2.ScanResponse):
         response.join_offer = max([each.join_offer for each in results])
     if is_of_index:
         response.is_compound = first.is_compound
@@ -395,7 +395,7 @@ def _merge_query_results(
     matches: Sequence[Match] = ()
     if query.count_only:
         response.count, position = sum_counts([each.share for each in results])
-        edge = position and page_token.encode(position, first.count_checksum)
+        edge = position and page_token.encode(position, first.count_checksum)  # a count's token, inside the Query's
     else:
         descending = is_descending(query)
         try:
@@ -403,7 +403,7 @@ def _merge_query_results(
         except InvalidAnswer:
             return None
         matches, edge = page.matches, edge_after(page, descending=descending)
-        if not choice:  # the edge of a scan is a key
+        if not choice:  # leaders send a scanned key as an empty index value, VALUE_END and the key; keep only the key
             edge = edge.removeprefix(VALUE_END)
     if edge:
         response.next_page_token = token_of(QueryCursor(choice, edge), first.query_checksum)
