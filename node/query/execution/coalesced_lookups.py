@@ -6,12 +6,10 @@ flight, further lookups collect in a *lookup group* (no Raft group). The caller 
 it closes the group, runs one query for all values, and divides the response. The other callers wait for their parts.
 The query begins after each of them has arrived, so it is as fresh as a query of their own would be (P4).
 
-Coalescing is only an optimization. A caller that gets no part runs its own request *alone*. That happens if the
-response is incomplete, the field holds an array, the sender is slow or cancelled, or the query fails with anything but
-OVERLOADED. The first lookup of a shape also runs alone, and its response shows whether the shape may be coalesced.
-
-Each lookup has already passed admission, permissions and rate limits. In api/_internal/wire/, coalescing.py has the
-timing, and coalesced_pages.py says which requests are lookups. See docs/internals/query-execution.md.
+A caller that gets no part runs its own request *alone*: if the response is incomplete, the field holds an array, the
+sender is slow or cancelled, or the query fails (`_ask_for_all` has the two exceptions). The first lookup of a shape
+also runs alone, and its response has a `join_offer` if the shape may be coalesced. Lookups have passed admission,
+permissions and rate limits. For the timing, see wire/coalescing.py and docs/internals/query-execution.md.
 """
 
 import asyncio
@@ -50,16 +48,14 @@ class LookupCoalescer:
     async def page(self, answer: Answer, request: Any, deadline: float, user: Permissions | None = None) -> Any:
         """Answer a GetByIndex or a Query through `answer`, alone or coalesced with others. Raises as `answer`.
 
-        Only calls of one user with the same readable prefixes are coalesced. A response's `join_offer` invites the
-        client to coalesce such lookups itself. It is withdrawn if the gateway must see each request, as for a user
-        with a rate limit.
+        Only calls of one user with the same readable prefixes are coalesced.
         """
 
         def ask(asked: Any) -> Awaitable[Any]:
             return answer(asked, deadline, user)
 
         lookup = lookup_of(request, None if user is None else (user.user, user.prefixes[Right.READ]))
-        if lookup is None:
+        if lookup is None:  # any other query, or a later page
             response = await answer(request, deadline, user)
         elif (shape := self._shapes.get(lookup.shape)) is None or shape.suspended_for:
             response = await self._ask_alone(lookup, ask)  # the shape is new, or coalescing it has lately not paid
@@ -67,11 +63,13 @@ class LookupCoalescer:
             woken = asyncio.Event()
             lookup.wake = woken.set
             timeout_s = deadline - self._clock.now()
-            if shape.try_add(lookup, timeout_s):
+            if shape.try_add(lookup, timeout_s):  # usual under load: a group is collecting
                 await _wait(woken, shape.patience_s(timeout_s))  # for the sender of the group that it has joined
                 response = await self._own_part(lookup, ask)
-            else:
+            else:  # usual otherwise: this caller becomes a sender, often of a group of one
                 response = await self._send(shape, lookup, ask, woken, timeout_s)
+        # A `join_offer` also invites the client to coalesce. That needs the same trust as asking leaders directly
+        # (`offers_shares`), which a user with a rate limit, for example, lacks: the gateway must count each request.
         if not response.offers_shares:
             response.ClearField("join_offer")
         return response
@@ -97,12 +95,15 @@ class LookupCoalescer:
         return await self._own_part(lookup, ask)
 
     async def _ask_for_all(self, lookup_group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Ask) -> None:
-        """Run the query of a group. Afterwards each lookup has an `answer`, a `refusal` (OVERLOADED), or neither."""
+        """Run the query of a group, and give each lookup its `answer`. If the query fails, they run alone instead.
+
+        But plain Overloaded fails them all (`refusal`), and the other TRANSIENT_ERRORS fail only the sender.
+        """
         try:
             response = await ask(coalesced_request(lookups, self._limits.page_items_max))
         except RingholdError as error:
             lookup_group.fail(error)
-            if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
+            if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to another member's value
                 raise
         else:
             lookup_group.accept(response, _items_in(lookups[0], response))
@@ -160,10 +161,10 @@ def _filled(lookup: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any
 def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
     """Whether lookups like this one may be coalesced, judging by the plan that has served it.
 
-    The lookup must read an index in all partitions. A `query` also needs a user who may read all keys.
+    Usually yes, if it reads an index in all partitions. A Query also needs a user who may read all keys.
     """
     plan, definition = selection.plan, selection.plan.definition
-    if definition is not None:
+    if definition is not None:  # four kinds of declared index are excluded
         if definition.unique:  # a unique value is looked up in its claim (P19)
             return False
         if definition.filter is not None:  # a partial index serves only some values
@@ -173,16 +174,16 @@ def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
         if 0 in definition.descending:  # clients compare the stored values of the first field with their own
             return False
     is_enabled = context.topology.feature_level >= SELECTION_LEVEL
-    is_find = selection.criteria_prefix is None
-    is_allowed = context.sees_all or is_find
+    is_get_by_index = selection.criteria_prefix is None  # only a Query has criteria, and so their key prefix
+    is_allowed = context.sees_all or is_get_by_index
     return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
 
 
 def _may_share_entries(selection: QuerySelection) -> bool:
-    """Whether the index may convert different operands into one value, as with "a" and "A", or "5" and "5.0"."""
+    """Whether an index's *conversion* of strings may map two lookups to one value: "a" and "A", or "5" and "5.0"."""
     wanted = selection.plan.spec.test.filter
-    is_find = selection.criteria_prefix is None
-    if is_find or wanted is None or not isinstance(wanted.root, Compare | OneOf):
+    is_get_by_index = selection.criteria_prefix is None
+    if is_get_by_index or wanted is None or not isinstance(wanted.root, Compare | OneOf):
         return True
     operands = wanted.root.operands if isinstance(wanted.root, OneOf) else (wanted.root.operand,)
     return any(isinstance(each.value, str) for each in operands)
