@@ -109,8 +109,12 @@ def _selection_of(
 ) -> QuerySelection:
     """Restrict a plan to the keys that the user may read, and note whether claims can answer it.
 
-    Each value of a unique index has a *claim*, which lists the keys that may hold it. If the request is for exactly one
-    such value, the pipeline reads its claim instead of asking all partitions.
+    Usually the index is not unique and the user may read all keys, so neither branch is taken.
+
+    Each value of a unique index has a *claim*, which lists the keys that may hold it. `claim_names` is set whenever
+    the index has claims, and names it and the indexes of the `where` conditions. The pipeline may then use claims to
+    correct a page of several values. `claimed_by` is the same list, but set only if the request is for exactly one
+    value. The pipeline then reads that value's claim instead of asking all partitions.
     """
     claim_names: Sequence[str] = ()
     claimed_by: Sequence[str] = ()
@@ -145,17 +149,27 @@ def page_spec(
     spec = plan.spec
     source = spec.source
     bounds = source.bounds
+
+    # Rare: the user may read only some key prefixes. Leaders test every key anyway, so this branch only saves work.
     if spec.test.key_prefixes:
-        # The pairs of one index value are in the order of their keys, so a range can begin and end at the prefixes.
+        # The pairs of one index value are in the order of their keys, so its range can begin and end at the prefixes.
+        # `before_keys` is the encoded value that precedes the key in all pairs, or None if the bounds span several.
         is_one_value = source.before_keys == bounds.start
         if is_one_value:
             bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
+        # A list of values has a range for each. Those of a `united` source, which reads several indexes for an `$or`,
+        # are left as they are.
         if source.ranges and not source.united:
             source = replace(source, ranges=[_readable_part(source, each, spec) for each in source.ranges])
+
+    # The usual path: continue after the previous page, if there was one.
     if token:
         bounds = bounds_after(bounds, page_token.decode(token, checksum), descending=descending)
     if descending or bounds is not source.bounds:
         source = replace(source, bounds=bounds, descending=descending)
+
+    # A plan's limits are those of a count, for which `matches_max` is the number of pairs that a leader may read. A
+    # page returns only `limit` matches, but may examine that same number of pairs to find them.
     limits = PageLimits(limit, spec.limits.bytes_max, examined_max=spec.limits.matches_max)
     return QuerySpec(source, limits, spec.test, Output(with_records, spec.result.fields))
 
@@ -163,14 +177,17 @@ def page_spec(
 def _readable_part(source: Source, bounds: Bounds, spec: QuerySpec) -> Bounds:
     """Narrow the range of one index value to the user's prefixes, so that leaders skip fewer hidden entries.
 
-    A leader that stops between two ranges reports the start of the second as read. A prefix can itself be a key, so the
-    range starts just before it.
+    The range must start *below* the first prefix, not at it. A leader that ends a page between two ranges reports the
+    start of the second as the last pair read, and the next page begins after that pair. If the range started at the
+    prefix "b", a record whose key is exactly "b" would be skipped. So it starts at "a" followed by 0xFF, which sorts
+    just below "b" and is no key that the user may read.
     """
     is_one_value = replace(source, bounds=bounds).before_keys == bounds.start
     if not is_one_value:
         return bounds
     first = min(spec.test.key_prefixes)
-    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")  # lowers the last byte
+    # Lower the last byte and append 0xFF. A last byte of zero can't be lowered, and is dropped instead.
+    before_first = first[:-1] + (bytes([first[-1] - 1, 0xFF]) if any(first[-1:]) else b"")
     return Bounds(bounds.start + before_first, bounds_of_keys(bounds, spec.test.key_prefixes).end)
 
 
