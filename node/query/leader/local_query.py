@@ -5,12 +5,12 @@ for which it holds a leader's lease, and *refuses* the others, which the gateway
 between, it opens a *view*, a snapshot of the engine. The view thus includes every acknowledged write (P4), and stays
 the same while the query reads it in short *slices*, between which other requests run (P8).
 
-The usual query passes three methods. `query` chooses how groups are selected. `_query_in_slot` admits the query, and
-gets it a view: the queries that arrive in one iteration of the event loop share one, and are called a *pass*
-(passes.py). `_query` refines the gateway's plan, reads the view (node/reading/), and builds the answer.
+The usual query passes three methods. `query` picks the rule that selects groups, `_select_with_lease`.
+`_query_in_slot` admits the query, which joins a *pass*: the queries of one iteration of the event loop (passes.py). The
+pass checks their leases by that rule (`_check_for_pass`), and opens one view for all. `_query` then reads the view.
 
-A query that can't use a pass opens a view of its own (`_query_alone`). That is also where it waits for index rows that
-a large write has postponed, and starts over if a row is damaged or the engine has closed its view.
+All rare cases go to `_query_alone`, which checks the leases itself and opens a view of its own. It also waits for index
+rows that a large write has *postponed*, and starts over if a row is damaged or the engine has closed its view.
 
 `until` is always the query's deadline on the event loop's clock. Only a step that really waits sets a timer for it,
 because few queries ever wait. See docs/internals/query-execution.md.
@@ -201,9 +201,8 @@ class LocalQueries:
     async def query(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.
 
-        The lease is checked and the view is opened without an await in between, so the view includes every acknowledged
-        write. A leader without a lease has a majority confirm it, and tries again. Groups with damaged rows are
-        refused. Raises Overloaded, TimeoutError, CatalogDiffers.
+        A leader without a lease has a majority confirm it, and tries again. Groups with damaged rows are refused.
+        Raises Overloaded, TimeoutError, CatalogDiffers.
         """
         if spec.result.sorting is not None and spec.result.sorting.id:
             return await self._sort_once(self.query, groups, spec, timeout_s)
@@ -228,7 +227,7 @@ class LocalQueries:
         is_large_page = spec.limits.matches_max > matches_per_slice and not spec.result.count_only
         has_slot = False
         try:
-            # Admission. A query waits for postponed index rows before it takes a slot, or it would hold up others.
+            # 1. Take a slot, usually at once. A rare wait for postponed index rows comes first, so as to hold no slot.
             reads_index = spec.source.index or spec.source.all_indexes
             waits_for_rows = reads_index and self._groups.writes_index_rows(groups)
             if waits_for_rows:
@@ -236,25 +235,28 @@ class LocalQueries:
             await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
             has_slot = True
 
-            # A query that has waited for rows does not yield again, as the next command might postpone more.
+            # 2. Three rare kinds of query read alone. A large page first lets small requests run, unless it has just
+            # waited for rows: the next write might postpone more.
             if is_large_page and not waits_for_rows:
-                await wait_until(until, next_slice())  # small requests go first
+                await wait_until(until, next_slice())
             may_keep_view = spec.result.progress is not None  # a count of one group, in several pages
             if is_large_page or waits_for_rows or may_keep_view:
                 return await self._query_alone(groups, spec, select, until)
 
-            # The usual read, in the view of a pass.
+            # 3. The usual read. The lease check happens in `wait_for`: the pass calls `_check_for_pass`, stores the
+            # result in `checked`, and opens its view, with no await in between.
             wanted = select, tuple(groups)
             failure: Exception | None = None
             joined = self._passes.join(wanted)
             try:
                 await self._passes.wait_for(joined)
-                if joined.view is not None and (viewed := joined.checked[wanted]) is not None:  # `_check_for_pass`
+                if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
                     return await self._query(joined.view, viewed, spec, until)
             except (ViewClosed, RowsDamaged) as error:
                 failure = error
             finally:
                 joined.leave()
+            # Rare: the pass could not serve the query. If a lease is still missing, LeaseMissing now reaches `query`.
             return await self._query_alone(groups, spec, select, until, failure)
         finally:
             if has_slot:
@@ -277,22 +279,29 @@ class LocalQueries:
         groups = viewed.selected.groups
         planned_source = spec.source
         try:
-            # Refine the gateway's plan by what only the groups know about their indexes.
+            # The gateway may have planned with an old catalog. Check the index ids that it assumed (`declared`), and
+            # that the catalog has not reached the version at which it must plan again (`outdated_from`).
             assumes_catalog = spec.source.index or spec.source.declared or spec.source.outdated_from
             if assumes_catalog:
                 check_catalogs(view, viewed, spec)
             if not groups:
                 return self._answer(viewed.selected, NO_MATCHES, NO_COUNTS)
+
+            # Three refinements of `spec`, which a plain lookup passes unchanged. The first reads less if the index has
+            # no arrays. A plan allows for them if it skips a record's further entries (`once`), or filters entries of
+            # several index values (no common value `before_keys`).
             allows_for_arrays = spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None)
-            if allows_for_arrays:  # if the index has none, less must be read (narrowing.py)
+            if allows_for_arrays:
                 spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
             spec = checked_for_gaps(spec, viewed)
             spec = covered_count(spec, viewed)
 
-            # Read, with a pause after each slice.
+            # Read, with a pause after each slice. Prefetch only if the disk has been slow, and only in an engine in
+            # which a lookup loads the pages that a seek needs (`is_one_tree`).
             spec, pause = self._with_pause(spec)
-            if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():  # seeks may be slow
+            if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
                 await self._prefetch_seeks(groups, spec, until)
+            # `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
             steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
             result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
         except RowsDamaged as error:
@@ -428,10 +437,10 @@ class LocalQueries:
         return self._groups.view()
 
     def _check_for_pass(self, wanted: WantedGroups) -> ViewedGroups | None:
-        """Select a query's groups just before a pass opens its view.
+        """The lease check of the usual query: select its groups just before a pass opens its view.
 
-        Returns None if the query would have to wait for index rows or a lease. It then reads alone, so that it does
-        not delay the others.
+        Returns None if index rows or a lease are missing, because raising would disturb the whole pass. The query then
+        repeats the check in `_query_alone`, where it can wait or raise on its own.
         """
         select, groups = wanted
         if self._groups.with_postponed_rows(groups):
