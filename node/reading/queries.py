@@ -163,22 +163,26 @@ def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, tim
         return NodeMatches([], has_more=False, examined=found.examined, read_until=found.read_until)
     wanted = found.pairs[: spec.limits.matches_max]
 
-    # The rows of an index query are looked up by key. Those of a scan are adjacent, and may be read together.
+    # A shortcut for scans, whose rows are adjacent: read them all now. For an index query, this stays empty.
     is_scan_of_records = spec.result.with_records and not spec.source.index
     has_adjacent_rows = is_scan_of_records and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
     rows_read_ahead = (yield from _read_ahead(view, wanted, spec, times)) if has_adjacent_rows else {}
+
+    # Turn the pairs into matches, one slice at a time, until the page has its bytes.
     match_work = LOOKUP_WORK if spec.result.with_records and not rows_read_ahead else PAIR_WORK
     per_step = per_slice(match_work)
     matches: list[Match] = []
     size = 0
     for start in range(0, len(wanted), per_step):
         if start:
-            yield per_step * match_work
+            yield per_step * match_work  # the work of the previous step
         pairs = wanted[start : start + per_step]
         if rows_read_ahead:
             some = [(key, rows_read_ahead[key]) for key, _ in pairs]
         else:
-            if spec.announce is not None and spec.result.with_records:  # lets the caller prefetch the rows from disk
+            # The usual path: `_matches` looks up the rows by key. `announce` is set only while the disk is slow, and
+            # lets the caller prefetch them.
+            if spec.announce is not None and spec.result.with_records:
                 yield from spec.announce(row_keys_of(pairs, spec))
             some = _matches(view, pairs, spec, times, spec.limits.bytes_max - size)
         matches += some
@@ -197,6 +201,15 @@ def _first_pairs(  # noqa: C901, PLR0912, PLR0915 - a further generator would co
 
     Each round scans one chunk of each unfinished group, and keeps the first pairs of all that were found so far. A
     group is finished at the end of its range, or once its scan has passed the last pair of a full page.
+
+    The usual lookup returns before the first round. In a round, the stored keys of a chunk go through these stages:
+
+    * `scanned`: all that the engine has returned.
+    * `allowed`: those whose record's key has a prefix that the user may read, and the query's hash tag.
+    * `tested`: those of them whose records were checked, which is all unless the page has read too many bytes.
+    * `matching`: those of them whose records meet `where` and have not expired.
+
+    Without key prefixes, a hash tag, `where` and TTLs, the four are the same list, and only the merge remains.
     """
     matches_max, descending = spec.limits.matches_max, spec.source.descending
     per_group = -(-matches_max // max(1, len(groups)))  # divides, rounding up
@@ -220,44 +233,50 @@ def _first_pairs(  # noqa: C901, PLR0912, PLR0915 - a further generator would co
     examined = skipped_by_key = 0
     is_first_round = True
     while unfinished:
-        # Scan a chunk of each group, and merge its matches into `found`.
+        # 1. Scan a chunk of each group, as many groups at a time as fit a slice, and merge the matches into `found`.
         stopped_at: dict[int, bytes] = {}  # the last stored key that was read, in the groups that may have more
         for some in _portions(list(unfinished), seeks_max):
             scans = first_scans or view.scan_keys([unfinished[each] for each in some], limit=chunk, reverse=descending)
             first_scans = ()  # they serve only the first round
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # leaves out the empty scans
                 examined += len(scanned)
-                selected = selected_by_key(scanned, pair_at, spec) if tests_keys else scanned
-                skipped_by_key += len(scanned) - len(selected)
-                tested = matching = selected
-                tests_records = spec.test.where or group in times
+                allowed = selected_by_key(scanned, pair_at, spec) if tests_keys else scanned
+                skipped_by_key += len(scanned) - len(allowed)
+                tested = matching = allowed
+                tests_records = spec.test.where or group in times  # `times` lists the groups that have TTLs
                 if tests_records:
                     tested, matching, size = yield from matching_entries(
-                        view, spec, times, group, selected, effort.tested_bytes
+                        view, spec, times, group, allowed, effort.tested_bytes
                     )
                     effort.tested_bytes += size
                     if _has_expired_rows(group, times):
                         effort.expired += len(tested) - len(matching)
                 found += [(key[pair_at:], group) for key in matching]
-                if len(tested) < len(selected):  # the page may test no more bytes
+                if len(tested) < len(allowed):  # the page may test no more bytes
                     stopped_at[group] = tested[-1]
                 elif len(scanned) == chunk:
                     stopped_at[group] = scanned[-1]
             found.sort(key=_pair_of, reverse=descending)
             del found[matches_max + 1 :]
+            # Offer a pause if these seeks have filled a slice, or if keys are being skipped, which can go on for many
+            # rounds. Otherwise the size of the page bounds the work, and `matching_entries` yields its own.
             if len(some) == seeks_max or skipped_by_key:
                 yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
 
-        # Go on in the groups whose next pairs could still belong to the page.
+        # 2. Go on in the groups whose next pairs could still belong to the page.
         has_room = len(found) <= matches_max
         unfinished = {
             group: range_after(unfinished[group], key, spec)
             for group, key in stopped_at.items()
             if has_room or _precedes(key[pair_at:], found[-1][0], spec)
         }
+
+        # 3. Rare: a page that has skipped too much ends early.
         has_examined_enough = examined >= spec.limits.examined_max and _tests_pairs(spec)
         if unfinished and (effort.is_enough() or has_examined_enough):
             return _ended_early(found, [stopped_at[group][pair_at:] for group in unfinished], examined, spec)
+
+        # 4. Choose the size of the next chunk. This is only tuning: any size finds the same matches.
         skips_pairs = spec.test.where or effort.expired or skipped_by_key
         if skips_pairs:  # the matches may be far apart
             chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
@@ -507,15 +526,30 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
 
 
 def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
-    """Whether a stored index key is that of the first selected entry of its row."""
+    """Whether a stored index key is the one at which a query with `once` returns its record.
+
+    A record with an array has several entries in an index, and a query's ranges may include more than one. With
+    `once`, only the smallest of those is a match. With `once_last` it is the largest, which a descending query meets
+    first. The row lists all entries of its record, so every page decides alike without remembering earlier pages.
+
+    An entry in a row is an index name and a value. A stored key has the group before that, and the record's key after.
+    """
+    # Rare: a `united` source reads the indexes of an `$or` as one, so the candidates come from all of them.
     if spec.source.united:
         pairs = united_pairs(split_indexes(row[ROW_HEAD_BYTES:]), spec.source)
         return bool(pairs) and key.startswith((max if spec.test.once_last else min)(pairs), spec.source.pair_offset())
+
+    # The usual case: the candidates are the record's entries within the query's own ranges. Whoever sets `once` appends
+    # those ranges to `where`, because `source` is cut down from page to page. An odd position is inside a range.
     entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.test.where[-1], entry) % 2]
+
+    # Rare: `city in (a, b)` on an index of (city, age) may be ordered by age alone (merged_ranges.py). `key` then lacks
+    # the first `merged_fields` fields, here the city, so they are removed from the candidates too.
     if spec.source.merged_fields:
         name = key[PREFIX_BYTES : spec.source.pair_offset()]
         values = [entry[len(name) :] for entry in entries]
         entries = [name + value.removeprefix(leading_fields(value, spec.source.merged_fields)) for value in values]
+
     return key.startswith((max if spec.test.once_last else min)(entries, default=b""), PREFIX_BYTES)
 
 
