@@ -1,22 +1,22 @@
 """Puts commands into the log of a group that this node leads, or rejects them.
 
-A command normally goes into the log as its gateway sent it. It passes `propose_request`, `_propose_unlocked`,
-`_propose_as_sent` and `_propose_logged`, and reaches `propose`, which checks leadership, disk space and load, and
-queues it for the write loop. The caller gets a future, which has the outcome once the command is committed and applied.
+A command normally goes into the log as its gateway sent it: `propose_request`, `_propose_unlocked`, `_propose_as_sent`,
+`_propose_logged`, and `propose`, which checks leadership, disk space and load, and queues it for the write loop. The
+caller's future has the outcome once the command is applied. The node's own commands call `propose` directly.
 
-Two things can come in between:
+Two things can come in between, and a first reading can skip both:
 
 * A transaction has locked one of the command's keys. The command then waits in a queue (lock_queues.py).
 * The command must be *prepared*. Replicas never parse JSON, so the leader computes the entries of declared indexes and
-  the results of patches, and also marks the writes that exceed a quota. `_prepare` logs these *additions* together with
-  the command, and with the *stamp* that names the version of the index catalog. Replicas reject a command whose stamp
-  is outdated, and the gateway then sends it again.
+  the results of patches, and marks the writes that exceed a quota. `_prepare` logs these *additions* with the command,
+  and with the *stamp*, the version of the index catalog. Replicas reject an outdated stamp, and the gateway retries.
 
-To compute a patch, the leader *rehearses* it: it runs it in memory, on the row that it expects once its pending
-commands are applied. For some time afterwards the key is *followed*, which means that other writes to it are rehearsed
-too (predictions.py).
+To compute a patch, the leader *rehearses* it: it runs it in memory, on the row that it expects after its pending
+commands. For some time the key is then *followed*: other writes to it are rehearsed too (predictions.py).
 
-The node's own commands, such as those that expire records, need none of this and call `propose` directly.
+A `Command`, from this node's gateway, has its operations still encoded. A `ParsedCommand`, from another node or from
+`as_parsed`, has them as a list. A command that `is_resolve` is a *resolution*: it has no operations, and asks for the
+outcome of an earlier request, which is ruled out for good if it has none yet.
 """
 
 import asyncio
@@ -84,7 +84,6 @@ ANCHOR_AHEAD_MS_MAX = 24 * 3600 * 1000
 """How far an anchor may be ahead of the log time below feature level 2. The log time falls back if the leader of an
 idle group changes, by up to six hours after one of release 0.1.0."""
 
-
 SMALL_COMMAND_BYTES_MAX = 512
 """A smaller command has few and short index entries, so it is not parsed only to learn its cost."""
 
@@ -115,10 +114,9 @@ class Origin(NamedTuple):
 
 
 class Rehearsed(NamedTuple):
-    """The result of rehearsing a command.
+    """The result of rehearsing a command. `patch_results` are the additions that its patches need.
 
-    `patch_results` are the additions that its patches need. `followed` are its operations on followed keys, with all
-    their additions. For a command with patches, those are all of its operations.
+    `followed` are its operations on followed keys, with their additions: all of them, if it has patches.
     """
 
     patch_results: list[Addition]
@@ -203,25 +201,26 @@ class Proposals:
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
     ) -> asyncio.Future[Applied]:
-        """Propose a command that no lock holds up: as it was sent, or when it has been prepared."""
+        """Propose a command that no lock holds up. Usually none of four reasons to prepare it holds."""
         machine = self._replica_set.state_machines.get(group)
         if not isinstance(machine, RecordStateMachine) or not self._replicas[group].is_leader:
             return self._propose_logged(group, command, encoded, ())  # nothing to prepare, or it raises NotLeader
 
-        # There are four reasons to prepare a command. Without declared indexes, a plain write usually has none.
+        # 1. Its values may have entries in declared indexes.
         has_declared_indexes = machine.state.catalog_stamp != 0
         needs_index_entries = has_declared_indexes and bool(command.operations)
-
+        # 2. It has patches, must follow the command `after`, or names a followed key. Only parsing shows its keys.
         needs_rehearsal = command.has_patches or after is not None
-        if needs_rehearsal or self._predictions.followed:  # some key was patched recently, perhaps one of its own
+        if needs_rehearsal or self._predictions.followed:
             command = as_parsed(command, encoded)
             needs_rehearsal = needs_rehearsal or bool(self._predictions.followed_among(group, command.operations))
-
+        # 3. It would overtake a command that waits to be prepared, and lock its key. (A rehearsal keeps order anyway.)
         others_wait = not needs_rehearsal and group in self.preparations.by_group
         would_overtake = others_wait and self._would_lock_waiting_keys(group, command)
+        # 4. It may write under a quota that is used up.
         may_exceed_quota = self.full_quotas is not None and self.full_quotas.concern(command)
         if not (needs_index_entries or needs_rehearsal or would_overtake or may_exceed_quota):
-            return self._propose_as_sent(group, machine, command, encoded)
+            return self._propose_as_sent(group, machine, command, encoded)  # the usual exit
 
         parsed = as_parsed(command, encoded)
         steps = self._prepare(group, machine, parsed, encoded, after, needs_rehearsal=needs_rehearsal)
@@ -233,16 +232,17 @@ class Proposals:
     def _propose_as_sent(
         self, group: int, machine: RecordStateMachine, command: Command | ParsedCommand, encoded: bytes
     ) -> asyncio.Future[Applied]:
-        """Propose a command that needs no additions."""
-        # With declared indexes, only commands without operations come here. They still need the catalog's stamp.
+        """Propose a command that needs no additions. Its operations are passed on only to estimate its cost."""
+        # The stamp is 0 without declared indexes. With them, only commands without operations come here, such as a
+        # resolution or the step that finishes a transaction.
         stamp = machine.state.catalog_stamp
         logged = wrap_command(encoded, stamp, ()) if stamp else encoded
-        if isinstance(command, Command):  # from this node's gateway, so nobody has parsed it
-            is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX
+        if isinstance(command, Command):  # not parsed yet, which is worth it only for a large one
+            is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX  # then `()` lets its size stand for its cost
             return self._propose_logged(
                 group, command, logged, () if is_small else parse_operations(command.operations)
             )
-        if command.step is not None:  # saves parsing it again when it is applied
+        if command.step is not None:  # a transaction's step: keep it parsed for when it is applied
             machine.expect(replace(command, catalog_stamp=stamp, logged=logged) if stamp else command)
         return self._propose_logged(group, command, logged, command.operations)
 
@@ -255,9 +255,10 @@ class Proposals:
         command_id: CommandId | None = None,
         needed_claims: bytes | None = None,
     ) -> asyncio.Future[Applied]:
-        """Propose the final bytes of a client's command, `logged`, with the anchor, urgency and cost that it has.
+        """Work out the arguments of `propose` for a client's command, whose final bytes are `logged`.
 
-        The cost follows from `operations`, which include their additions. Without them, it is the command's size.
+        They are independent: the anchor to check; whether index builds yield to it (foreground); whether it is admitted
+        under overload (urgent); and the space that it needs, estimated from `operations`, or else from its size.
         """
         anchor_ms = self._anchor_of_resolution(group, command) if command.is_resolve else command.anchor_ms
         return self.propose(
@@ -283,12 +284,11 @@ class Proposals:
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
-        If the same command is already pending here, it is not appended again. The future then has the same outcome.
-        It is known by its bytes, or else by `origin.command_id`.
+        A command that is already pending here, by its bytes or `origin.command_id`, shares that one's outcome.
 
-        `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
-        those of the system group: they may admit the node that brings space. An urgent command is not rejected for
-        slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
+        `mutations` counts its mutations. `stored_bytes` is the space for its log entry, rows and index rows, or 0 to
+        use its size. A full disk rejects commands that need space, but not those of the system group: they may admit
+        the node that brings space. An urgent command is not rejected for slow commits or compactions.
 
         A command with `origin.needed_claims` is admitted like any other, but not logged. It gets the verdict
         NEEDS_CLAIMS, after which its gateway repeats it as a transaction. That verdict changes and promises nothing, so
