@@ -12,8 +12,11 @@ A plain Set passes four stages, which stand in this order below:
 4. `_change_records` stages the new row and its index entries.
 
 Any other operation, such as an increment or a conditional Set, depends on the stored record. Between the last two
-stages, `_evaluate` therefore reduces it to a plain Set, a plain Delete, or nothing. Each operation yields an *effect*,
-a few bytes that say what it did. The outcome of a command is a *verdict*, such as APPLIED, followed by these effects.
+stages, `_evaluate` therefore reduces it to a plain Set, a plain Delete, or nothing. While any record of the partition
+has a TTL, plain Sets and Deletes take that detour too, because the record that they replace may have an expiry.
+
+Each operation yields an *effect*, a few bytes that say what it did. The outcome of a command is a *verdict*, such as
+APPLIED, followed by these effects.
 
 An entry with much work *pauses*, so that it neither blocks the event loop nor fills the memory. The stages then return
 None or False, `_progress` keeps the position, and the caller later applies the same entry again to continue.
@@ -219,20 +222,22 @@ class RecordStateMachine:
 
     def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
-        # Commands that maintain indexes or backups, and most steps of transactions, can be repeated without harm.
+        # A plain write skips these four cases. The first three can be repeated without harm, so they need no lookup:
+        # upkeep of indexes, upkeep of backups, and the transaction steps that `transactions.answer` handles by itself.
         if command.index_command is not None:
             self.indexes.apply(command.index_command, staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
             return self._apply_for_backup(command.backup_command, staged)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
-            return answer
-        if command.finds_anchor:
+            return answer  # the step's outcome. It is None for a new part or a decision, which go on like a write
+        if command.finds_anchor:  # its caller chose only the request id: look up the anchor, then come back here
             return self._apply_at_first_anchor(command, staged)
 
+        # The usual path: look for the outcome of an earlier attempt, else execute the command and store its outcome.
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
-        if known is not None and not must_run_anyway(command, known):
+        if known is not None and not must_run_anyway(command, known):  # a retry
             return known
         try:
             outcome = self._check_and_execute(command, staged)
@@ -245,7 +250,8 @@ class RecordStateMachine:
 
         only_locks = command.step_kind == "prepare"  # the part of a transaction gets its outcome when it finishes
         if known is None and outcome is not None and not only_locks:
-            kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)  # saves a call
+            # A large outcome of a read-only command is stored without the rows that it has read. A retry reads again.
+            kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
 
@@ -283,19 +289,21 @@ class RecordStateMachine:
     def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Remove the expired records under the keys of a command, then run its operations. False after a pause.
 
-        `progress` tells where a paused command continues. In the first phase, its `version` is 0, and `operations`
-        counts the keys that were checked for expiry. In the second, `version` is that of the command's first change,
-        and `operations` counts those that have run, whose `effects` it collects.
+        `progress` tells where a paused command continues. It is stored, and its fields serve both phases:
+
+            phase       progress.version                 progress.operations
+            1. expire   0, which no record has           the keys checked for expiry
+            2. run      that of the first change         the operations that have run
 
         Raises NotApplied if the command itself has changed nothing.
         """
         operations = command.operations
-        if not progress.version:
+        if not progress.version:  # phase 1, which has nothing to do in a partition without TTLs
             if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
                 return False
-            progress.version, progress.operations = self.state.revision + 1, 0
+            progress.version, progress.operations = self.state.revision + 1, 0  # phase 2 begins, and counts anew
 
-        # Nothing that is stored matters to unconditional Sets and Deletes in a partition without TTLs.
+        # The usual path: unconditional Sets and Deletes, in a partition where no record has a TTL.
         is_plain = not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
         if is_plain and command.step is not None:
             # A command that has claimed unique values is plain only if no other record can hold them. That is not
@@ -306,6 +314,7 @@ class RecordStateMachine:
             progress.operations = len(progress.effects)  # each has an effect of one byte
             return progress.operations == len(operations)
 
+        # All other commands, and all commands once a single record has a TTL, depend on what is stored.
         if not command.has_patches:
             return self._execute_by_kind(command, progress, staged)
         before = self.state.SerializeToString()
@@ -324,16 +333,13 @@ class RecordStateMachine:
     ) -> bytes:
         """Apply plain Sets and Deletes to rows without an expiry, in their order. Returns the effect of each.
 
-        A row is a tag (1 byte), the version (8), the version at its creation (8), and the *content*, which is the same
-        as in the operation: the size of the index entries, the entries, and the value. NO_INDEXES is that size for no
-        entries, so it is also the content of a record with nothing in it.
+        A row is `tag (1 byte) | version (8) | version at creation (8) | content`. The *content* is the same as in the
+        operation: `size of the index entries (4) | entries | value`. NO_INDEXES is four zero bytes. As the start of a
+        content it says "no entries". Alone it is thus an empty content, which stands in for a record that is absent.
 
-        It ends early, after at least one operation, if `staged.must_pause`. Besides the row and its index entries, a
-        change goes to whatever is active in the group: consistent snapshots (`instants`) keep the old row, the journals
-        of continuous backups note the key, and the history of watches keeps both rows.
-
-        A record with a TTL comes from `_evaluate`, which removes its expiry before and sets it again afterwards. It
-        passes both in `expiries`, for the history. `versions` are those that a single restored record keeps.
+        It ends early, after at least one operation, if `staged.must_pause`. A plain write passes neither `expiries`,
+        the old and new expiry for the history (`_evaluate` removes and sets them), nor `versions`, which a single
+        restored record keeps.
         """
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
@@ -342,6 +348,7 @@ class RecordStateMachine:
         has_journals = len(state.journals)
         pause_at = staged.pause_at_work
         for kind, key, content in operations:
+            # 1. Read the old row.
             row_key = self._row_prefix + key
             stored = staged.get(row_key)
             if stored is None:
@@ -354,20 +361,23 @@ class RecordStateMachine:
                 size += record_bytes(key, NO_INDEXES)
             else:
                 effects.append(CHANGED)
-                if has_instants:
+                if has_instants:  # a consistent snapshot keeps the old row
                     self.instants.preserve(key, staged)
                 old = verify_checksum(stored)
                 old_content = old[ROW_HEAD_BYTES:]
+
+            # 2. Stage the new row, and count it in the group's totals and in the cost (cost.py).
             revision += 1
             if kind == SET:
                 version = revision.to_bytes(8, "big")
-                create_version = version if stored is None else old[9:ROW_HEAD_BYTES]
+                create_version = version if stored is None else old[9:ROW_HEAD_BYTES]  # after the tag and the version
                 new = ROW + (versions or (version + create_version)) + content
                 staged.changes[row_key] = add_checksum(new)
                 size += len(content) - len(old_content)
-                # As `add_rows`, but faster. The row that is replaced is work, and no cost for the user.
-                cost.written += (written := len(key) + len(content))
-                cost.work += written + len(old)
+                # `written` counts toward the user's rate limit. `work` is processor time, in bytes, and decides when
+                # to pause, so it includes the old row. This is `cost.add_rows`, inlined.
+                cost.written += (new_bytes := len(key) + len(content))
+                cost.work += new_bytes + len(old)
             else:
                 new = b""
                 staged.changes[row_key] = None
@@ -375,10 +385,14 @@ class RecordStateMachine:
                 keys -= 1
                 size -= record_bytes(key, old_content)
                 cost.add_rows(deleted=len(key) + len(old_content))
+
+            # 3. Only with a continuous backup, or with watches: tell its journal, or their history.
             if has_journals:
                 self.journals.note(key, staged.changes[row_key], staged)
             if has_history:
                 self.history.record(revision, key, old, new, expiries, staged)
+
+            # 4. Stage the index rows, if the old or the new content has entries.
             new_content = content or NO_INDEXES  # a Delete has no content
             if old_content[:SIZE_BYTES] != NO_INDEXES or new_content[:SIZE_BYTES] != NO_INDEXES:
                 self._index_rows.replace(key, old_content, new_content, staged)
@@ -783,12 +797,12 @@ def depends_on_catalog(command: ParsedCommand) -> bool:
 
 
 def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:
-    """Whether a command that can be repeated without harm is applied, although the table has an answer for it."""
+    """Whether a command that is harmless to repeat runs despite the stored answer `known`. No plain Set does."""
     if not command.operations or command.step is not None:
         return False
     if known[0] == Verdict.OWNED:  # a user who guesses the ids of a node's own commands must not hold them up
         return command.operations[0][0] in (CHECK, *KEEPING_HISTORY)
-    return is_read_only(command.operations) and lacks_rows(known)
+    return is_read_only(command.operations) and lacks_rows(known)  # `storable` has dropped what it read
 
 
 def version_of(row: bytes) -> int:
