@@ -5,9 +5,10 @@ The write loop (write_loop.py) calls `take_slices`, which collects the newly com
 state machines of their groups. These *stage* their changes: they add them to a batch in memory, which the write loop
 then writes to the engine. Usually there is one slice, and all of its entries are applied.
 
-The cost of an entry is known only once it runs, so a slice can use up its time or its work early. Its remaining entries
-then go to the `Backlog`, from which later group commits take them, group by group. A state machine may also pause
-within a heavy entry, which then goes to the backlog too. Within a group, entries are always applied in log order.
+A slice has two budgets: time, and *work*, which estimates processor time in bytes read and written (a MiB is about
+5 ms; statemachine/cost.py). The cost of an entry is known only once it runs, so a slice can use up either early. Its
+remaining entries then go to the `Backlog`, from which later group commits take them, group by group. A state machine
+may also *pause* within a heavy entry, which then goes to the backlog too. Each group applies its entries in log order.
 
 The applier also deletes applied entries from the logs (`compact_logs`). See docs/internals/consensus.md.
 """
@@ -119,16 +120,16 @@ class Applier:
     def __init__(self, *, engine: Engine, config: ApplierConfig, clock: Clock) -> None:
         self._engine = engine
         self._slice = Slice(now=clock.now, seconds_max=COMMANDS_S_MAX)
-        """Limits only time, between entries. The staged batch limits the work, so no state machine sees a clock."""
+        """The stopwatch of the running slice. The staged batch limits the work, so no state machine sees a clock."""
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
         self.backlog = Backlog(self.state_machines)
         self.usage_counters = UsageCounters(engine, self.state_machines)
         self.entry_observers: dict[int, list[EntryObserver]] = {}
         self.may_divide_entries = False
-        """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
+        """Whether a state machine may pause within an entry. Releases without feature level 2 can't continue there."""
         self.may_divide_ranges = False
-        """Whether a slice may end within a DELETE_RANGE, which needs feature level 3 for the same reason."""
+        """Whether it may pause within a DELETE_RANGE, which needs feature level 3 for the same reason."""
         self.may_postpone = False
         """Whether index rows may be written after their records (statemachine/index_rows.py)."""
 
@@ -166,6 +167,7 @@ class Applier:
         the backlog. A group fails if a row is damaged or a command unknown. Then none of its entries in this slice take
         effect, and no later ones until its rows are replaced.
         """
+        # Not a copy: once the loop adds an entry to the backlog, the later entries of its group must see that.
         work_max, groups_with_backlog = self.config.work_max, self.backlog.by_group
         staged = self._staged(batch)
         staged.prefetch(
@@ -175,7 +177,7 @@ class Applier:
         )
         applied: list[AppliedEntry] = []
         failures: dict[int, Failure] = {}
-        self._slice.renew()  # the time counts from here, or a slow prefetch would have been in vain
+        self._slice.renew()  # start the stopwatch only now, or a slow prefetch would have been in vain
         for each in slice_:
             group, state_machine, committed = each.group, each.state_machine, each.committed
             if self.state_machines.get(group) is not state_machine:
@@ -183,17 +185,19 @@ class Applier:
             if group in failures:
                 continue
 
+            # Usually no entry must wait. `spend(0)` only asks the stopwatch whether the time is up.
             is_out_of_time = bool(applied) and self._slice.spend(0)  # never before the first entry, to ensure progress
             is_out_of_work = staged.bytes_read + staged.cost.work >= work_max
             follows_waiting_entry = group in groups_with_backlog
             must_wait = is_out_of_time or is_out_of_work or follows_waiting_entry
             if must_wait:
+                # A group is *late* if other groups have used up the time. Late groups share one turn of the backlog.
                 is_late = is_out_of_time and not follows_waiting_entry and group != applied[-1].group
                 self.backlog.add(each, is_late=is_late)
                 continue
 
-            staged.changed_by.clear()
-            staged.is_awaited = bool(committed.pending)
+            staged.changed_by.clear()  # it collects what this entry's commands change, for their users' rate limits
+            staged.is_awaited = bool(committed.pending)  # whether callers on this node wait for the outcomes
             try:
                 outcomes = state_machine.apply(committed.entry.index, committed.entry.content, staged)
                 if group in self.entry_observers:
@@ -213,12 +217,18 @@ class Applier:
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
 
     def _staged(self, batch: WriteBatch) -> StagedBatch:
-        """Wrap the batch for the state machines, with the ways to pause that the cluster's feature level allows."""
+        """Wrap the batch for the state machines, with the ways to put off work that the feature level allows.
+
+        * To *pause* (or *divide* an entry) is to stop between two operations, and run the others in a later slice.
+        * To *postpone* is to write a record now and its index rows later, which helps where a command can't pause.
+          Index queries must wait for those rows, so it begins only at twice the work of a slice. A light record that
+          merely crosses the limit of the slice is then still written whole.
+        """
         staged = StagedBatch(self._engine, batch)
         staged.may_pause_ranges = self.may_divide_ranges
         if self.may_divide_entries:
             staged.pause_at_work = self.config.work_max
-        if self.may_postpone:  # above the pause, so that the last light record of a slice makes no query wait
+        if self.may_postpone:
             staged.postpone_at_work = 2 * self.config.work_max
         return staged
 
@@ -380,17 +390,18 @@ async def prefetch_entries(engine: Engine, cold_reads: ColdReadDetector, entries
     Returns whether it has waited for the threads. Raises EngineFailed.
     """
     keys: list[bytes] = []
-    contents: dict[bytes, bytes] = {}
-    built: dict[bytes, bytes] = {}
+    new_contents: dict[bytes, bytes] = {}  # by row key: the index entries and the value that a command will write
+    built_entries: dict[bytes, bytes] = {}  # by row key: the index entries that an index build will add
     for each in entries:
         keys += each.reads
         if each.reads and isinstance(each.state_machine, RecordStateMachine):  # an unknown command has no reads
             entry = each.committed.entry
-            contents |= each.state_machine.expected_contents(entry.index, entry.content)
+            new_contents |= each.state_machine.expected_contents(entry.index, entry.content)
             if engine.is_one_tree:
-                built |= each.state_machine.built_entries(entry.index, entry.content)
-    further = partial(changed_index_keys, contents, built) if engine.is_one_tree else None
-    cold_keys = cold_reads.cold_keys([*(key for key in keys if key not in contents), *contents], further)
+                built_entries |= each.state_machine.built_entries(entry.index, entry.content)
+    # Which index rows change depends on the stored record. So this function is called with each row once it is read.
+    index_keys_of = partial(changed_index_keys, new_contents, built_entries) if engine.is_one_tree else None
+    cold_keys = cold_reads.cold_keys([*(key for key in keys if key not in new_contents), *new_contents], index_keys_of)
     if cold_keys:
-        await engine.warm(cold_keys, further, PREFETCHED_BYTES_MAX)
+        await engine.warm(cold_keys, index_keys_of, PREFETCHED_BYTES_MAX)
     return bool(cold_keys)
