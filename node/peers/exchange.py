@@ -12,9 +12,17 @@ Nothing is retried here. A request without a reply fails with an error that says
 
 The two most frequent requests, a read of one key and a single command, have a cheaper format, because building a
 protobuf message for each costs much of the work itself. They are *packed*: a frame has one list with the ids of all
-its reads, one with their keys, and so on. In memory, a packed call or answer is a plain tuple. Packed calls take the
-same four steps, from `read` and `propose`. One that the peer can't serve at once is *unpacked* there, and served as an
-ordinary request. Peers of older releases get only ordinary requests. See docs/internals/network.md.
+its reads, one with their keys, and so on. In memory, a packed call or answer is a plain tuple. So the usual Get and Set
+take the same four steps through other functions:
+
+    step                  Get                       Set
+    1. queue the call     `read`                    `propose`
+    2. send it            `flush`, `take_frame`     `flush`, `take_frame`
+    3. serve it           `_serve_packed_reads`     `_serve_packed_commands`, after the commit `_answer_packed_command`
+    4. complete it        `accept_packed`           `accept_packed`
+
+A packed call that the peer can't serve at once is *unpacked* there, and served as an ordinary request. Peers of older
+releases get only ordinary requests. See docs/internals/network.md.
 """
 
 import asyncio
@@ -290,9 +298,14 @@ class Exchange:
             self._send_soon(queue)
         return queue, pending
 
+    # Sending a frame. `_send_soon` marks a queue as due. `_flush_or_collect` decides when to send: at once, or after
+    # `_collect` has waited for more. `flush` then calls `_send_now` for each due queue. Only if a connection can't take
+    # everything does `notify` wake the queue's own task. `is_flushed` means that this task is idle, not that the queue
+    # is empty.
+
     def _send_soon(self, queue: RequestQueue) -> None:
         """Send the queue's messages after the callbacks that are ready now, which may add further ones."""
-        if not queue.is_flushed:  # its task is sending already, and takes these messages next
+        if not queue.is_flushed:  # rare: its task is sending already, and takes these messages next
             queue.notify()
             return
         if not self._due:
@@ -435,10 +448,14 @@ class Exchange:
     def _serve_packed_reads(self, queue: RequestQueue, reads: PackedReads) -> list[Request]:
         """Answer the reads that need not wait, together in one reply. Returns the others as ordinary requests.
 
+        Rows can be large, so they travel in a `Reply` (with PACKED_ROWS_ID), which counts toward the limits on unsent
+        bytes. The outcomes of commands have a list of their own in the frame, which is limited only by their number.
+
         That reply must stay small, because a large one may be dropped, and the failure in its place could name only
-        one request. So the row that exceeds the room gets a reply of its own, and the reads after it are unpacked.
+        one request. `room_bytes` is what it can still take.
         """
         has_room_for_replies = queue.reply_bytes < self._config.serve_below_bytes
+        # Backpressure: without a server, all reads are unpacked, and wait in `_serve_requests` until there is room.
         server = self._packed_server if has_room_for_replies else None
         room_bytes = SMALL_REPLY_BYTES_MAX // 2
         ids: list[int] = []
@@ -446,21 +463,21 @@ class Exchange:
         unpacked: list[Request] = []
         for read in zip(reads.ids[:], reads.timeouts_ms[:], reads.groups[:], reads.keys[:], strict=False):
             request_id, _, group, key = read
-            try:
+            try:  # once the shared reply is full, the remaining keys are not read here
                 answer = server.read_now(group, key) if server is not None and room_bytes >= 0 else None
             except Exception as error:
                 self._supervisor.report_request_error(f"request of {queue.session.peer_id}", error)
                 self._respond(queue, request_id, request_failed())
                 continue
-            if answer is None:
+            if answer is None:  # not read, or declined by the server
                 unpacked.append(unpacked_read(read))
                 continue
             row, _, _, _ = answer
             room_bytes -= len(row)
-            if room_bytes >= 0:
+            if room_bytes >= 0:  # the usual case
                 ids.append(request_id)
                 answers.append(answer)
-            else:
+            else:  # this row overfills the shared reply. It has been read already, so it gets a reply of its own
                 self._respond(queue, request_id, unpacked_row(answer))
         if answers:
             rows, terms, times_ms, may_return = zip(*answers, strict=True)
@@ -471,7 +488,7 @@ class Exchange:
     def _serve_packed_commands(self, queue: RequestQueue, sent: PackedCommands) -> list[Request]:
         """Propose the commands that need not wait. Returns the others as ordinary requests."""
         has_room_for_replies = queue.reply_bytes < self._config.serve_below_bytes
-        server = self._packed_server if has_room_for_replies else None
+        server = self._packed_server if has_room_for_replies else None  # backpressure, as for reads
         unpacked: list[Request] = []
         for command in zip(sent.ids[:], sent.timeouts_ms[:], sent.groups[:], sent.commands[:], strict=False):
             request_id, timeout_ms, group, encoded = command
@@ -543,15 +560,19 @@ class Exchange:
     def _extend_or_fail(self, queue: RequestQueue, request_id: int, now: float) -> None:
         """Give a request that is due some of its overtime, if its reply may still come. Otherwise fail it."""
         pending, received = queue.pending[request_id], queue.session.bytes_received()
+        # Bytes beyond the last whole frame show that another has begun. Bytes since the last extension of this request
+        # show that it has not stalled. Both must hold.
         is_arriving = received > max(queue.bytes_at_last_frame, pending.bytes_at_check)
         is_working = pending.is_working is not None and pending.is_working()
         if pending.overtime_s > 0 and (is_arriving or is_working):
-            late_s = now - pending.check_at  # it counts as overtime, so that late checks do not move the deadline
+            # Check again `interval_s` from now, or when the overtime ends. The step counts from when this check was
+            # due, so `check_at + overtime_s`, the final deadline, stays the same however late the timer fires.
+            overdue_s = now - pending.check_at
             interval_s = ARRIVAL_CHECK_S if is_arriving else WORKING_CHECK_S
-            wait_s = min(late_s + interval_s, pending.overtime_s)
-            pending.overtime_s -= wait_s
+            step_s = min(overdue_s + interval_s, pending.overtime_s)
+            pending.overtime_s -= step_s
             pending.bytes_at_check = received
-            pending.check_at += wait_s
+            pending.check_at += step_s
         elif pending.is_sent:
             self._fail(queue, request_id, RequestLost("no reply in time"))
         else:
