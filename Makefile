@@ -537,7 +537,7 @@ dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ ou
 
 .PHONY: languages-test
 languages-test: installed languages-tools ## Run the Go, Node.js and Java examples, and their channels while nodes fail, also behind nginx.
-	$(PYTEST) --timeout=900 $(addprefix tests/external/languages/,test_languages.py test_attempts.py test_situations.py test_shared_keys.py)
+	$(PYTEST) --timeout=900 tests/external/languages/test_*.py
 
 .PHONY: grpc-test
 grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop cases, grpclib, nginx, HAProxy and floods.

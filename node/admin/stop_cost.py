@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
-    STOP_PHASE_NONE,
     STOP_PHASE_STOPPING,
+    STOP_PHASE_UNSPECIFIED,
     DescribeReply,
 )
 from ...gossip.core.member import MemberState
@@ -49,7 +49,7 @@ class Peer:
         is_running = self.has_answered or state in (MemberState.ALIVE, MemberState.SUSPECT)
         self.is_up = is_running and DISK_STALLED not in described.leadership_blockers
         self.is_checking = described.stop_phase == STOP_PHASE_CHECKING
-        self.was_told_to_stop = self.is_stopping or has_left or described.stop_phase != STOP_PHASE_NONE
+        self.was_told_to_stop = self.is_stopping or has_left or described.stop_phase != STOP_PHASE_UNSPECIFIED
         self.lost_groups = {each.group for each in described.unhealthy_replicas}
         self.groups_behind = set(described.catching_up)
         self.voters_behind = {led.group: set(led.voters_behind) for led in described.led_groups}

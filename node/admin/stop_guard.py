@@ -11,8 +11,8 @@ from math import inf
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
-    STOP_PHASE_NONE,
     STOP_PHASE_STOPPING,
+    STOP_PHASE_UNSPECIFIED,
     STOP_PHASE_WAITING,
     StopPhase,
 )
@@ -58,7 +58,7 @@ class StopGuard:
         self._descriptions = descriptions
         self._member = member
         self._ended_at = ended_at
-        self._wait_phase: StopPhase = STOP_PHASE_NONE
+        self._wait_phase: StopPhase = STOP_PHASE_UNSPECIFIED
         self._is_stopping = False
         self._silent_since: dict[str, float] = {}
         """The nodes that have not answered the last check, with the time of the first check that they missed."""
@@ -85,7 +85,7 @@ class StopGuard:
                 await self._clock.sleep(self._context.rng.uniform(0, pause_s))
                 pause_s = min(PAUSE_S_MAX, 2 * pause_s)
         finally:
-            self._wait_phase = STOP_PHASE_NONE
+            self._wait_phase = STOP_PHASE_UNSPECIFIED
         await self.announce_stop()
 
     async def announce_stop(self) -> None:

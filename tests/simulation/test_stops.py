@@ -14,7 +14,7 @@ from simulation.world.patches import patched
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import STOP_PHASE_NONE
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import STOP_PHASE_UNSPECIFIED
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.admin import stop_guard
 from ringhold.node.shutdown.policy import StopAction
@@ -121,7 +121,7 @@ def test_of_two_nodes_that_are_signalled_together_one_waits() -> None:
     ("scenario", "seam", "bug"),
     [
         (stop_beside_a_dead_node, seams.STOP_PEER_IS_WORKING, lambda peer, group: peer.can_vote(group)),
-        (stop_two_nodes_together, seams.STOP_GUARD_PHASE, lambda guard: STOP_PHASE_NONE),
+        (stop_two_nodes_together, seams.STOP_GUARD_PHASE, lambda guard: STOP_PHASE_UNSPECIFIED),
     ],
     ids=["a silent node counts as working", "a check is not announced"],
 )

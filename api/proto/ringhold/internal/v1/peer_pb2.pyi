@@ -24,7 +24,7 @@ class RaftKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 
 class StopPhase(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
-    STOP_PHASE_NONE: _ClassVar[StopPhase]
+    STOP_PHASE_UNSPECIFIED: _ClassVar[StopPhase]
     STOP_PHASE_WAITING: _ClassVar[StopPhase]
     STOP_PHASE_CHECKING: _ClassVar[StopPhase]
     STOP_PHASE_STOPPING: _ClassVar[StopPhase]
@@ -49,7 +49,7 @@ RAFT_KIND_CONFIRM_LEADER: RaftKind
 RAFT_KIND_CONFIRM_LEADER_RESPONSE: RaftKind
 RAFT_KIND_SNAPSHOT_OFFER: RaftKind
 RAFT_KIND_GONE: RaftKind
-STOP_PHASE_NONE: StopPhase
+STOP_PHASE_UNSPECIFIED: StopPhase
 STOP_PHASE_WAITING: StopPhase
 STOP_PHASE_CHECKING: StopPhase
 STOP_PHASE_STOPPING: StopPhase
