@@ -316,7 +316,8 @@ def test_unknown_fields_follow_elements_that_a_validator_sorts():
     assert [(each["x"], each["colour"]) for each in result["it"]] == [(2, "blue"), (1, "red")]
 
 
-Lowercase = Annotated[str, AfterValidator(str.lower)]
+Positive = Annotated[int, AfterValidator(abs)]
+"""Unlike strings, small numbers have the same order in a set in every process."""
 FirstTwo = Annotated[list[int], AfterValidator(lambda numbers: numbers[:2])]
 Words = Annotated[list[str], AfterValidator(lambda texts: " ".join(texts).split())]
 
@@ -324,7 +325,7 @@ Words = Annotated[list[str], AfterValidator(lambda texts: " ".join(texts).split(
 @pytest.mark.parametrize(
     ("annotation", "stored", "new", "expected"),
     [
-        (set[Lowercase], ["C", "a", "B"], {"b", "c"}, ["C", "B"]),
+        (set[Positive], [-3, 1, -2], {2, 3}, [-3, -2]),
         (set[pydantic.OnErrorOmit[int]], [1, "x", 1, 2, "y"], {2}, ["x", 2, "y"]),
         (list[Status], ["lost", "new", "found"], [Status.NEW, Status.OTHER], ["new", "found"]),
         (list[pydantic.OnErrorOmit[bool]], ["maybe", "yes", "perhaps"], [], []),
