@@ -30,6 +30,7 @@ OPTIONAL = {
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
     "ringhold.api.client._models.model_edits": {"pydantic"},
     "ringhold.api.client._models.model_encodings": {"pydantic_core"},
+    "ringhold.api.client._models.object_snapshots": {"pydantic_core"},
     "ringhold.api.client._models.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }
