@@ -1,7 +1,7 @@
 # Container image of a Ringhold node. The first stage builds the wheel. The second stage contains Python, the wheel and
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
-#   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data ringhold:0.7.0
+#   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data ringhold:0.8.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # The base image can be any Debian or Ubuntu image with Python >= 3.11, pip and venv.
