@@ -34,6 +34,8 @@ class StopCost:
     their quorum anyway to a node that is stopping."""
     is_contended: bool = False
     """Whether the stop is safe only if nodes stay that are checking their own stop at this moment."""
+    may_be_whole_cluster: bool = False
+    """Whether the stop has a cost while other machines are stopping too, and the rest may be about to follow."""
 
 
 class Peer:
@@ -95,11 +97,14 @@ def stop_cost(
             is_avoidable |= can_be_spared and configuration.has_quorum((able & present).__contains__)
         elif not forms_quorum(staying - checking, configuration, peers):
             is_contended = True
+    is_another_stopping = any(peers[each].is_stopping for each in others)
+    can_rest_follow = all(peers[each].was_told_to_stop or peers[each].has_answered for each in others)
     return StopCost(
         groups=tuple(groups),
         missing=tuple(sorted(names.get(each, each) for each in missing)),
         is_avoidable=is_avoidable,
         is_contended=is_contended,
+        may_be_whole_cluster=bool(groups) and is_another_stopping and can_rest_follow,
     )
 
 

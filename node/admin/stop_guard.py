@@ -35,6 +35,10 @@ SILENCE_S_MAX = 15.0
 """A node that gives no answer for this long forms no quorum with this one, even if gossip reaches it. Lower: a pause of
 the last other voter ends the wait. Higher: a node whose gRPC port is blocked takes longer to stop."""
 
+SIGNALS_APART_S = 0.25
+"""How long a node waits for the rest of the cluster to get its signals, before it warns that it and other stopping
+nodes cost a quorum. Lower: a stop of the whole cluster warns on a busy machine. Higher: such a stop takes longer."""
+
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 2.0
 """The longest pause between two checks doubles from the first to the second. Each check asks all nodes."""
@@ -89,9 +93,14 @@ class StopGuard:
         await self.announce_stop()
 
     async def announce_stop(self) -> None:
-        if not self._is_stopping:
-            self._is_stopping = True
-            self._warn_of_loss(await self._find_cost())
+        if self._is_stopping:
+            return
+        self._is_stopping = True
+        cost = await self._find_cost()
+        if cost.may_be_whole_cluster:
+            await self._clock.sleep(SIGNALS_APART_S)
+            cost = await self._find_cost()
+        self._warn_of_loss(cost)
 
     async def _find_cost(self) -> StopCost:
         node_id, topology = self._context.settings.node.id, self._context.topology_store.current

@@ -182,6 +182,23 @@ def test_without_the_wait_only_the_stop_that_costs_the_quorum_warns() -> None:
     run_started(scenario)
 
 
+@pytest.mark.parametrize("does_last_follow", [True, False])
+def test_two_nodes_that_stop_together_warn_unless_the_last_follows(does_last_follow: bool) -> None:
+    """A program that stops a whole cluster signals one node after another, as `ringhold dev` does."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        *first, last = cluster.machines
+        stops = [Stop(machine, StopAction.RESTART) for machine in first]
+        await pass_time(0.1)
+        if does_last_follow:
+            stops.append(Stop(last, StopAction.RESTART))
+        await assert_end_at_once(*stops)
+        events = {event for stop in stops for event, _ in stop.warnings}
+        assert events == (set() if does_last_follow else {"stop_costs_quorum"})
+
+    run_started(scenario)
+
+
 def test_two_nodes_that_stop_together_beside_a_dead_one_warn() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         *survivors, dead = cluster.machines

@@ -31,8 +31,8 @@ STOPPING = answering(stop_phase=STOP_PHASE_STOPPING)
 REBUILDING = answering(unhealthy_replicas=[UnhealthyReplica(group=GROUP)])
 
 
-def waits_for(*missing: str) -> StopCost:
-    return StopCost((GROUP,), missing, is_avoidable=True)
+def waits_for(*missing: str, may_be_whole_cluster: bool = False) -> StopCost:
+    return StopCost((GROUP,), missing, is_avoidable=True, may_be_whole_cluster=may_be_whole_cluster)
 
 
 def cost(targets: str, *, own: Configuration | None = None, bystander: Peer | None = None, **peers: Peer) -> StopCost:
@@ -54,8 +54,9 @@ def voters(names: str) -> tuple[ReplicaDescriptor, ...]:
         (answering(), FREE),
         (WAITING, FREE),
         (CHECKING, StopCost(is_contended=True)),
-        (STOPPING, waits_for("c")),
-        (answering(leadership_blockers=["draining"]), waits_for("c")),  # as releases up to 0.7.0 stop
+        (STOPPING, waits_for("c", may_be_whole_cluster=True)),
+        # Releases up to 0.7.0 stop like this.
+        (answering(leadership_blockers=["draining"]), waits_for("c", may_be_whole_cluster=True)),
         (DEAD, waits_for("c")),
         (LEFT, waits_for("c")),
         (SILENT, waits_for("c")),
