@@ -1,6 +1,7 @@
 """Opens engines by name. Only the module of the chosen engine is imported."""
 
 import resource
+import sys
 from pathlib import Path
 
 from ..memory_budget import MemoryBudget, cgroup_quotas
@@ -9,6 +10,9 @@ from .engine import Engine
 ENGINES = ("rocksdb", "sqlite")
 """The names that `open_engine` accepts."""
 
+ROCKSDB_PYTHON_MAX = (3, 14)
+"""The newest Python for which rocksdict has a wheel. It publishes no source distribution."""
+
 OPEN_TABLES_MIN = 256
 DESCRIPTORS_PER_TABLE = 4
 """Tables get a quarter of the descriptors, because runtime/descriptors.py may close connections down to half."""
@@ -16,6 +20,24 @@ DESCRIPTORS_PER_TABLE = 4
 
 class EngineUnavailable(ValueError):
     """The requested engine does not exist, or its library is not installed."""
+
+
+def has_rocksdb_wheel() -> bool:
+    """Whether pip can install the extra `rocksdb` on this Python."""
+    return sys.version_info[:2] <= ROCKSDB_PYTHON_MAX
+
+
+def rocksdb_install_command() -> str:
+    """The command that installs RocksDB, and the Python that it needs if this one is too new."""
+    command = "pip install 'ringhold[rocksdb]'"
+    if has_rocksdb_wheel():
+        return command
+    newest, running = (f"{major}.{minor}" for major, minor in (ROCKSDB_PYTHON_MAX, sys.version_info[:2]))
+    return f"{command} with Python {newest} or older, because rocksdict has no wheel for Python {running}"
+
+
+def rocksdb_missing() -> EngineUnavailable:
+    return EngineUnavailable(f"the engine 'rocksdb' needs the package rocksdict: run {rocksdb_install_command()}")
 
 
 def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
@@ -43,9 +65,7 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
     except ModuleNotFoundError as error:
         if error.name != "rocksdict":
             raise
-        raise EngineUnavailable(
-            "the engine 'rocksdb' needs the package rocksdict: run pip install 'ringhold[rocksdb]'"
-        ) from error
+        raise rocksdb_missing() from error
     descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     config = RocksdbConfig(
         block_cache_bytes=memory.block_cache_bytes,

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from ...api.limits import MIB
 from ..storage.checksums import Damaged
 from ..storage.engine import Row
-from ..storage.opening import EngineUnavailable
+from ..storage.opening import rocksdb_missing
 
 OPEN_FILES_MAX = 32
 """The most open files of each RocksDB. The engines of all nodes are open at the same time."""
@@ -105,9 +105,7 @@ def _open_rocksdb(files: Path) -> Iterator[OldEngine]:
     try:
         import rocksdict
     except ModuleNotFoundError as error:
-        raise EngineUnavailable(
-            "the engine 'rocksdb' needs the package rocksdict: run pip install 'ringhold[rocksdb]'"
-        ) from error
+        raise rocksdb_missing() from error
     blocks = rocksdict.BlockBasedOptions()
     blocks.set_block_cache(rocksdict.Cache(8 * MIB))
     blocks.set_cache_index_and_filter_blocks(True)

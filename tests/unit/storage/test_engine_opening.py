@@ -2,6 +2,7 @@
 
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -17,11 +18,17 @@ def test_unknown_engine(tmp_path: Path) -> None:
     assert not (tmp_path / "engine").exists()
 
 
-def test_missing_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without rocksdict the error names the extra to install."""
+@pytest.mark.parametrize(
+    ("python", "advice"),
+    [((3, 14, 8), ""), ((3, 15, 0), " with Python 3.14 or older, because rocksdict has no wheel for Python 3.15")],
+    ids=["3.14", "3.15"],
+)
+def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without rocksdict the error names the extra to install, and an older Python if this one has no wheel."""
+    monkeypatch.setattr("ringhold.node.storage.opening.sys", SimpleNamespace(version_info=python))
     monkeypatch.setitem(sys.modules, "rocksdict", None)
     monkeypatch.delitem(sys.modules, "ringhold.node.storage.rocksdb.engine", raising=False)
-    with pytest.raises(EngineUnavailable, match=r"pip install 'ringhold\[rocksdb\]'"):
+    with pytest.raises(EngineUnavailable, match=rf"pip install 'ringhold\[rocksdb\]'{advice}$"):
         open_engine("rocksdb", tmp_path / "engine")
 
 
