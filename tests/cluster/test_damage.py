@@ -65,7 +65,6 @@ def test_damaged_records_are_served_by_other_nodes(three: Sequence[NodeProcess])
 
 def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
     """A wrong value with a valid checksum is reported everywhere until the manual's command is run. Engines differ."""
-    pytest.importorskip("rocksdict")
     nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
     for node, engine in zip(nodes, ("rocksdb", "sqlite", "sqlite"), strict=True):
         node.arguments = [*node.arguments, "--engine", engine]

@@ -130,8 +130,6 @@ def generation_of(node: NodeProcess) -> int:
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str) -> None:
     """The restored node has the next generation, as after a restart, but the other node knows its engine's position."""
-    if engine == "rocksdb":
-        pytest.importorskip("rocksdict")
     nodes = node_processes(tmp_path, 2, ["--engine", engine])
     with running_nodes(nodes):
         other, node = nodes

@@ -65,8 +65,6 @@ def check_everything(node: NodeProcess) -> None:
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_one_of_three_nodes_is_recovered(tmp_path: Path, engine: str) -> None:
     """Two of three nodes are lost. The third one, recovered, has every acknowledged record and accepts writes."""
-    if engine == "rocksdb":
-        pytest.importorskip("rocksdict")
     nodes = node_processes(tmp_path, 3, ["--engine", engine, "--partitions", "16"])
     with running_nodes(nodes):
         *lost, survivor = nodes
@@ -182,8 +180,6 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_single_node_is_recovered_from_a_damaged_engine(tmp_path: Path, engine: str) -> None:
     """A single node with a damaged engine log refuses to start. After the recovery it has the remaining records."""
-    if engine == "rocksdb":
-        pytest.importorskip("rocksdict")
     (node,) = node_processes(tmp_path, 1, ["--engine", engine, "--partitions", "8"])
     with running_nodes([node]):
         load(node)

@@ -9,6 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from ringhold.node.storage.opening import has_rocksdb_wheel
+
+from .missing_rocksdb import NO_ROCKSDB
+
 NO_HISTORY = "the git history with the release"
 """In the reason for which `Release.unpack` skips a test."""
 
@@ -22,6 +26,8 @@ class SkipGuard:
 
     def pytest_runtest_logreport(self, report: pytest.TestReport | pytest.CollectReport) -> None:
         if not report.skipped or os.environ.get("CI", "") in {"", "0", "false"}:
+            return
+        if NO_ROCKSDB in str(report.longrepr) and not has_rocksdb_wheel():
             return
         if NO_HISTORY not in str(report.longrepr) or has_whole_history(self._allowed.parent):
             self._forbidden += unlisted([report.nodeid], allowed_patterns(self._allowed.read_text()))

@@ -30,8 +30,6 @@ pytestmark = pytest.mark.long
 
 @pytest.fixture(params=["sqlite", "rocksdb"])
 def engine_kind(request: pytest.FixtureRequest) -> str:
-    if request.param == "rocksdb":
-        pytest.importorskip("rocksdict")
     return str(request.param)
 
 
