@@ -2,8 +2,10 @@
 
 import itertools
 import os
+import pickle
 import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -49,6 +51,20 @@ def test_sqlitedict_can_read_the_file(engine: SqliteEngine, tmp_path: Path) -> N
     with SqliteDict(path, "rows", journal_mode="WAL", encode_key=unchanged, decode=unchanged) as rows:
         assert rows[b"k"] == b"v"
         assert b"absent" not in rows
+
+
+def test_nothing_is_pickled_or_unpickled(tmp_path: Path) -> None:
+    """A pickle in the file stays bytes, also if it is read through sqlitedict (CVE-2024-35515, see SECURITY.md)."""
+    row = pickle.dumps("an object")
+    with closing(SqliteEngine(tmp_path, SMALL)) as engine:
+        engine.write(WriteBatch({row: row}))
+    with closing(SqliteEngine(tmp_path, SMALL)) as engine:
+        assert engine.get(row) == row
+        assert engine.scan(b"", b"\xff", limit=2) == [(row, row)]
+    with closing(SqliteWriter(path=tmp_path / "rows.sqlite", cache_bytes=MIB, stall_s_max=60)) as writer:
+        rows = writer._dict
+        assert rows[row] == row
+        assert [codec(row) for codec in (rows.encode, rows.decode, rows.encode_key, rows.decode_key)] == [row] * 4
 
 
 def test_deleted_rows_leave_reusable_space(engine: SqliteEngine, tmp_path: Path) -> None:
