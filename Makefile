@@ -21,6 +21,7 @@ SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/r
 FIRST_SEED ?= 0
 CI_SEEDS := 4
 LONG_TESTS := tests
+OTHER_PYTHON_TESTS ?= tests
 EVERY ?= 1
 CUTS ?= 2000
 ROUNDS ?= 200
@@ -50,7 +51,8 @@ BASE_IMAGE ?=
 VERSION := $(shell sed -n 's/^version = //p' setup.cfg)
 
 # The first that runs, is new enough and can make environments; a name on PATH alone says nothing of the three.
-INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 python3.11; do \
+# Python 3.15 comes last, because it lacks RocksDB.
+INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 python3.11 python3.15; do \
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 ENVIRONMENT_PYTHON = $(INTERPRETER)
@@ -58,7 +60,7 @@ PYTHON_STAMP := .venv/made-with-$(lastword $(if $(INTERPRETER),$(shell $(INTERPR
 
 # The newest such Python of another version. pyenv puts only its selected versions on the PATH.
 OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_info[1])'); \
-	for minor in 14 13 12 11; do [ $$minor = $$own ] || \
+	for minor in 15 14 13 12 11; do [ $$minor = $$own ] || \
 		for name in python3.$$minor "$$(pyenv root 2>/dev/null)"/versions/*/bin/python3.$$minor; do \
 			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
@@ -87,6 +89,15 @@ GROUPS_browser := --group browser
 EXTRAS_integrations := django,celery,langgraph,key-value,limits
 GROUPS_integrations := --group integrations
 GROUPS_release := --group release
+GROUPS_audit := --group audit
+GROUPS_workflows := --group workflows
+
+# rocksdict has no wheel for Python 3.15. Environments do without it there, and the tests that need it are skipped.
+# Keep the version equal to ROCKSDB_PYTHON_MAX in node/storage/opening.py.
+has_rocksdb = $(shell $(ENVIRONMENT_PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] > (3, 14))' && echo yes)
+comma := ,
+without_rocksdb = $(patsubst rocksdb$(comma)%,%,$(filter-out rocksdb,$(1)))
+extras = $(patsubst %,[%],$(if $(has_rocksdb),$(EXTRAS_$(1)),$(call without_rocksdb,$(EXTRAS_$(1)))))
 
 # Which versions of the dependencies an environment gets: those of constraints.txt, or the oldest that setup.cfg allows,
 # or the newest that there are.
@@ -126,7 +137,7 @@ HELP_GROUPS := \
 	Install programs: .*-tools; \
 	More tests: test-.* types layers coverage mutants; \
 	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
-	Release: release release-check dist dist-test release-fixtures surface; \
+	Release: release release-check audit workflows-check dist dist-test release-fixtures surface; \
 	Tests with other programs: .*-test openapi-check; \
 	Measure: bench performance drill demo-scale; \
 	Generated files: proto proto-check client client-check openapi reference scenarios constraints console-pictures; \
@@ -142,7 +153,7 @@ help-all: ## List all targets.
 
 $(PYTHON_STAMP):
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \
-		"python3-venv); neither $(PYTHON) nor python3.14 to python3.11 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
+		"python3-venv); neither $(PYTHON) nor python3.11 to python3.15 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
 	mkdir -p .venv
 	rm -f .venv/made-with-*
 	touch $@
@@ -155,7 +166,7 @@ $(PYTHON_STAMP):
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z0-9-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
 	sed '/^pyarrow==/d' constraints.txt >build/any-pyarrow.txt
-	$(call install,$*,$(call constraint,$*) $(GROUPS_$*) "$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])")
+	$(call install,$*,$(call constraint,$*) $(GROUPS_$*) "$$(echo build/wheel/$*/*.whl)$(call extras,$*)")
 	touch $@
 	$(eval NEW_ENVIRONMENTS += $*)
 
@@ -191,7 +202,7 @@ test: installed ## Lint, types and the quick tests: about five minutes.
 	exit $$status
 
 .PHONY: ci
-ci: ## What CI runs: make test on the oldest Python, and the long tests on the newest: about half an hour.
+ci: ## What CI runs: make test, the long tests and three versions of Python: about 22 minutes.
 	.ci/run
 
 .PHONY: test-busy
@@ -273,7 +284,7 @@ test-all: ## Every test, in stages, with a summary: hours, on Debian as root (ma
 .PHONY: test-other-python
 test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.13).
 	$(call reinstall,other-python)
-	$(call pytest_in,other-python) $(SIDE_BY_SIDE) tests
+	$(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
 
 .venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.11 or newer \
 	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))
@@ -302,9 +313,26 @@ constraints: .venv/checks/ready ## Renew constraints.txt with the newest version
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \
 		--group pyproject.toml:docs --group pyproject.toml:browser --group pyproject.toml:integrations \
-		--group pyproject.toml:plots --group pyproject.toml:release --output-file build/constraints.txt setup.cfg
+		--group pyproject.toml:plots --group pyproject.toml:release --group pyproject.toml:audit \
+		--group pyproject.toml:workflows --output-file build/constraints.txt setup.cfg
 	{ head -n 1 constraints.txt; cat build/constraints.txt; } >build/constraints.new
 	mv build/constraints.new constraints.txt
+
+# sqlitedict's CVE-2024-35515 is in its default codecs, which Ringhold replaces. See SECURITY.md.
+.PHONY: audit
+audit: .venv/audit/ready ## Look for known vulnerabilities in the versions of constraints.txt; needs the internet.
+	.venv/audit/bin/pip-audit --strict --no-deps --disable-pip --progress-spinner off \
+		--ignore-vuln CVE-2024-35515 --requirement constraints.txt
+
+.PHONY: workflows-check
+workflows-check: .venv/workflows/ready ## Lint the files in .github/ and .ci/run (needs micromamba).
+	test -x .venv/actionlint/bin/actionlint || \
+		micromamba create -y -q -p "$(CURDIR)/.venv/actionlint" --override-channels -c conda-forge actionlint shellcheck
+	.venv/actionlint/bin/actionlint -shellcheck .venv/actionlint/bin/shellcheck
+	.venv/actionlint/bin/shellcheck .ci/run
+	.venv/workflows/bin/check-jsonschema --builtin-schema vendor.github-workflows .github/workflows/*.yml
+	.venv/workflows/bin/check-jsonschema --builtin-schema vendor.renovate .github/renovate.json
+	.venv/workflows/bin/zizmor --offline --quiet --persona pedantic .github/workflows
 
 .PHONY: lint
 lint: .venv/checks/ready proto-check client-check ## Style of Python (ruff) and of the contract (buf); generated code is fresh.

@@ -19,7 +19,7 @@ PROTO = ROOT / "api" / "proto"
 PACKAGE = "ringhold/api/proto"
 GENERATOR = "grpcio-tools==1.62.3"
 GENERATOR_PYTHONS = ("python3.11", "python3.12")
-LATER_GENERATOR = "grpcio-tools==1.76.0"
+LATER_GENERATOR = "grpcio-tools==1.86.1"
 ENVIRONMENT = ROOT / ".venv-proto"
 
 

@@ -20,6 +20,7 @@ import pytest
 from support.skips import allowed_patterns, unlisted
 
 from ringhold import Reason
+from ringhold.node.storage.opening import ROCKSDB_PYTHON_MAX
 
 ROOT = Path(__file__).resolve().parent.parent
 PRODUCT_FOLDERS = ("api", "ring", "gossip", "node", "integrations", "testing")
@@ -556,20 +557,20 @@ def test_examples_of_docstrings_hold(module: str) -> None:
 
 
 def test_ci_runs_the_same_commands() -> None:
-    """CI installs the tools of the tests, runs `make test` and `make test-long`, and nothing of its own."""
+    """CI installs the tools of the tests, runs targets that a developer can run, and nothing of its own."""
     script = ROOT / ".ci" / "run"
-    assert [line for line in script.read_text().splitlines() if line.startswith("make")] == [
-        "make test-tools",
-        "make test",
-        "make test-long",
-    ]
+    targets = re.findall(r"^make (\S+)", script.read_text(), re.MULTILINE)
+    assert targets == ["test-tools", "test", "test-other-python", "test-long"]
     assert os.access(script, os.X_OK)
 
 
 def test_ci_covers_the_oldest_and_the_newest_python() -> None:
+    """The long tests need a third version, which has RocksDB. The workflow provides all three."""
     supported = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
-    used = re.findall(r"^use_python (.+)", (ROOT / ".ci" / "run").read_text(), re.MULTILINE)
-    assert used == [supported[0], supported[-1]]
+    used = re.findall(r"\(find_python (.+)\)", (ROOT / ".ci" / "run").read_text())
+    assert used == [supported[0], "{}.{}".format(*ROCKSDB_PYTHON_MAX), supported[-1]]
+    workflow = (ROOT / ".github" / "workflows" / "ci.yml").read_text()
+    assert re.findall(r"^ +(3\.\d+)$", workflow, re.MULTILINE) == used
 
 
 def test_ci_runs_the_test_command_of_the_readme() -> None:

@@ -4,9 +4,12 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
+
+from ringhold.node.storage.opening import ROCKSDB_PYTHON_MAX
 
 ROOT = Path(__file__).parents[3]
 
@@ -44,6 +47,21 @@ def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) 
     (stamp,) = tmp_path.glob(".venv/made-with-*")
     stamp.rename(stamp.with_name("made-with-3.0.0"))
     assert "-m venv" in make(tmp_path, "--dry-run", target)
+
+
+@pytest.mark.parametrize("has_wheel", [True, False])
+def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_path: Path) -> None:
+    """The Makefile and the product agree on the newest such Python, and the other extras stay."""
+    for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
+        shutil.copy2(ROOT / name, tmp_path)
+    major, minor = ROCKSDB_PYTHON_MAX
+    version = (major, minor if has_wheel else minor + 1, 1)
+    python = tmp_path / "python"
+    python.write_text(f'#!/bin/sh\nexec {sys.executable} -c "import sys; sys.version_info = {version}; $2"\n')
+    python.chmod(0o755)
+    commands = make(tmp_path, "--dry-run", f"ENVIRONMENT_PYTHON={python}", ".venv/bench/ready", ".venv/scale/ready")
+    extras = set(re.findall(r'\.whl\)(\S*)"', commands))
+    assert extras == ({"[rocksdb,parquet]", "[rocksdb]"} if has_wheel else {"[parquet]", ""})
 
 
 def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:

@@ -1,0 +1,34 @@
+# Advisories appear without a commit, so the scan has a schedule.
+name: Audit
+
+on:
+  schedule:
+    - cron: "17 5 * * *"
+  pull_request:
+    paths: [constraints.txt]
+  workflow_dispatch:
+
+permissions: {}
+
+concurrency:
+  group: audit-${{ github.ref }}
+
+jobs:
+  audit:
+    name: Known vulnerabilities
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: read
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.15"] # constraints.txt has other versions of some packages for each
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: make audit
