@@ -154,4 +154,4 @@ class QuotaSums:
 
     def _enforce(self) -> None:
         full = [each.quota for each in self.uses() if each.used_bytes >= each.quota.bytes_max]
-        self._replication.proposals.full_quotas = FullQuotas(full) if full else None
+        self._replication.proposals.preparer.full_quotas = FullQuotas(full) if full else None

@@ -271,7 +271,7 @@ class Replication:
         self._applier.may_divide_entries = level >= DIVIDED_ENTRIES_LEVEL
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
         self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
-        self.proposals.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
+        self.proposals.preparer.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
         self.log_clocks.is_enabled = level >= CLOCK_READINGS_LEVEL
         self._expiry.must_log_time = level < CLOCK_READINGS_LEVEL
 
