@@ -29,6 +29,7 @@ from ..runtime.clock import Clock
 from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.encoding import Verdict, encode_outcome
+from ..statemachine.evaluation import written_content
 from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
     SET,
@@ -41,7 +42,6 @@ from ..statemachine.operations import (
 )
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.steps import ENDING_KINDS
-from ..statemachine.unique_entries import written_content
 from ..storage.checksums import Damaged
 from .additions import Preparer, begin_repair
 from .disk_admission import DiskAdmission, disk_full_error, must_fit_above_reserve

@@ -25,6 +25,7 @@ from .encoding import (
     encode_effect,
     encode_refusal,
 )
+from .evaluation import written_content
 from .expiry import ReadTime, expiry_time_ms
 from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .locks import Locks
@@ -38,7 +39,7 @@ from .operations import (
 )
 from .staged import StagedBatch
 from .steps import decode_positions
-from .unique_entries import UniqueEntries, check_parts_granted, written_content
+from .unique_entries import UniqueEntries
 
 NO_EFFECT = bytes([UNCHANGED])
 
@@ -105,8 +106,7 @@ class Branches:
             return branch + first_refusal(own_refusal, len(effects) - 1, elsewhere)
         if self._state.has_unique_index or elsewhere.gained:  # another partition may have adopted an index earlier
             try:
-                check_parts_granted(elsewhere, decide.grants)
-                self._unique.check_transaction(tentative, staged, decide.grants)
+                self._unique.check_transaction(tentative, staged, elsewhere, decide.grants)
             except NotApplied:
                 self._state.ParseFromString(before)
                 raise

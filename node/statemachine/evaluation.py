@@ -21,6 +21,7 @@ from .encoding import (
     encode_effect,
     encode_refusal,
     value_of,
+    with_derived,
     without_derived,
 )
 from .entry_conditions import meets_conditions
@@ -38,6 +39,7 @@ from .operations import (
     INDEX_RECORD,
     OPCODES,
     PATCH,
+    REFUSE,
     RESTORE,
     RESTORED_HEAD,
     SET,
@@ -45,9 +47,10 @@ from .operations import (
     SET_WITH_TTL,
     TOUCH,
     Acts,
+    record_content,
     split_operation,
 )
-from .patches import HOLDS, REPLACES_TTL, UPSERT, VALUE, result_for
+from .patches import HOLDS, REPLACES_TTL, UPSERT, VALUE, computed_content, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
@@ -175,3 +178,16 @@ def incremented(delta: bytes, row: bytes, version: int) -> tuple[bytes, bytes]:
         raise Refused(NUMBER_OUT_OF_RANGE, version)
     indexes = old_content[: len(old_content) - len(value)]
     return indexes + b"%d" % number, number.to_bytes(NUMBER_BYTES, "big", signed=True)
+
+
+def written_content(kind: int, rest: bytes) -> bytes:
+    """The *content* (index entries, then value) that has the entries which an operation writes. Empty if there is none.
+
+    `kind` is an opcode, plus the bit CONDITIONAL if there is a condition. `rest` holds the condition, the TTL and the
+    *operand*, which `split_operation` returns in this order (operations.py). A Set's operand is its content.
+    """
+    if kind & ~CONDITIONAL in (PATCH, EDIT):  # the operand has the content that the leader has computed
+        return computed_content(split_operation(kind, rest)[2])
+    if kind & ~CONDITIONAL == INDEX_RECORD:  # of an index build; the operand is a catalog stamp, then only entries
+        return with_derived(NO_INDEXES, split_operation(kind, rest)[2][NUMBER_BYTES:])
+    return b"" if kind == REFUSE else record_content(kind, rest)

@@ -26,13 +26,13 @@ from ..storage.keyspace import END, Bounds, escape, keys_with_prefix, row_key
 from .cost import ENTRY_WORK
 from .declared_indexes import DeclaredIndexes
 from .encoding import split_valid_indexes
+from .evaluation import written_content
 from .expiry import ReadTime, expiry_time_ms
 from .locks import WRITING_KINDS
 from .operations import CHECK_RANGES, PATCH_KINDS, Operation, ParsedCommand, split_transaction
 from .parts import Parts
 from .query_spec import Source
 from .staged import StagedBatch
-from .unique_entries import written_content
 
 PASSED_MAX = 10_000
 PASSED_BYTES_MAX = 16 * MIB

@@ -38,6 +38,7 @@ from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .anchor_notes import note_keys, record_note, with_first_anchor
 from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
+from .claims import StoredClaims
 from .contract import advance, stage_state
 from .cost import SLICE_WORK_MAX, UNCHARGED_BYTES_MAX, cost_to_append
 from .declared_indexes import DeclaredIndexes
@@ -155,14 +156,21 @@ class RecordStateMachine:
         self.instants = ConsistentSnapshots(group, state)
         self.journals = Journals(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
-        self._unique = UniqueEntries(group=group, state=state, indexes=self.indexes)
+        self.claims = StoredClaims(group=group, state=state)
+        self._unique = UniqueEntries(group=group, indexes=self.indexes)
         self._index_rows = IndexRows(group=group, state=state, indexes=self.indexes, unique=self._unique)
         self._branches = Branches(
             state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate
         )
         self._range_checks = RangeChecks(group=group, state=state, parts=self.parts, indexes=self.indexes)
         self.transactions = Transactions(
-            group=group, state=state, parts=self.parts, unique=self._unique, dedupe=self.dedupe, branches=self._branches
+            group=group,
+            state=state,
+            parts=self.parts,
+            unique=self._unique,
+            claims=self.claims,
+            dedupe=self.dedupe,
+            branches=self._branches,
         )
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
@@ -699,9 +707,6 @@ class RecordStateMachine:
         return staged.get(self.dedupe.key(predecessor, staged)) is not None
 
     # What the leader and the applier ask before an entry is applied
-
-    def claims_stored(self, entry: bytes) -> int:
-        return self._unique.claims_stored(entry)
 
     def parse(self, index: int, entry: LogEntry) -> None:
         self._parsed[index] = entry, parse_commands(entry)

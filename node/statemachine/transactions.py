@@ -22,6 +22,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
 )
 from ..storage.engine import WriteBatch
 from .branches import NO_EFFECT, Branches
+from .claims import StoredClaims
 from .dedupe import DedupeTable, storable
 from .encoding import (
     OTHERWISE,
@@ -55,6 +56,7 @@ class Transactions:
         state: GroupState,
         parts: Parts,
         unique: UniqueEntries,
+        claims: StoredClaims,
         dedupe: DedupeTable,
         branches: Branches,
     ) -> None:
@@ -62,6 +64,7 @@ class Transactions:
         self._state = state
         self._parts = parts
         self._unique = unique
+        self._claims = claims
         self._dedupe = dedupe
         self._branches = branches
 
@@ -138,7 +141,7 @@ class Transactions:
         assert command.step is not None
         report = self._try_branches(command, staged) if command.operations else Report()
         for claim in command.step.prepare.claims[:]:
-            report.claims.append(self._unique.claim(claim.entry, staged))
+            report.claims.append(self._claims.read(claim.entry, staged))
         for probe in command.step.prepare.probes[:]:
             if self._unique.has(probe.entry, probe.key, staged):
                 report.found.append(probe)
@@ -258,7 +261,7 @@ class Transactions:
                 except OtherBase:  # only a faulty node commits a branch that was not tried (P11)
                     effects.append(NO_EFFECT)
         for claim in command.step.prepare.claims[:]:
-            self._unique.store_claim(claim, staged)
+            self._claims.store(claim, staged)
         branch = THEN if fate == FATE_THEN else OTHERWISE
         return encode_outcome(Verdict.APPLIED, self._state.log_time_ms, bytes(8), version, branch + b"".join(effects))
 

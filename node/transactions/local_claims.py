@@ -168,7 +168,7 @@ class LocalClaims:
             return None
         if lookup.key_prefixes:
             keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
-        return ClaimReading(keys, self._groups.term(group), machine.claims_stored(lookup.entry), version)
+        return ClaimReading(keys, self._groups.term(group), machine.claims.change_count(lookup.entry), version)
 
     async def _read_records(
         self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float

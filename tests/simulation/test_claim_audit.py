@@ -15,8 +15,8 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, DropIndexRequest
 from ringhold.node.indexes import claim_audit, coordinator, service
+from ringhold.node.statemachine.claims import StoredClaims
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
-from ringhold.node.statemachine.unique_entries import UniqueEntries
 from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.long
 def claims_are_lost():
     """Leaves on all replicas what version 0.2.0 could leave: entries without their claims."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(UniqueEntries, "store_claim", lambda self, claim, staged: None)
+        patch.setattr(StoredClaims, "store", lambda self, claim, staged: None)
         yield
 
 
@@ -67,7 +67,7 @@ async def test_duplicates_are_reported_until_the_last_one_is_corrected(monkeypat
         await store(node, {b"{p}%d" % number: f"v{number}" for number in range(6)})
         await store(node, {b"{p}first": "a", b"{p}last": "z"})
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(UniqueEntries, "claim", lambda self, entry, staged: Claim())
+            patch.setattr(StoredClaims, "read", lambda self, entry, staged: Claim())
             await store_without_claims(node, {b"{p}first twin": "a", b"{p}last twin": "z"})
         assert sorted(await damage_on(node)) == [
             "the record of b'{p}first twin' has the same value in unique index i as b'{p}first'",
