@@ -5,6 +5,8 @@ pause between them; of a transaction only the index rows can wait (index_rows.py
 in between, so the result does not depend on the pauses, and each replica chooses its own.
 """
 
+from typing import Literal
+
 import msgspec
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry, UnfinishedEntry
@@ -12,26 +14,33 @@ from ..storage.checksums import Damaged
 
 
 class EntryProgress(msgspec.Struct):
-    """The progress within one log entry (UnfinishedEntry in records.proto), and its finished commands' `outcomes`.
-
-    `history_changes` is the history's length before the entry. The running command has the `version` of its first
-    change, and has done `operations` with these `effects`. While `version` is 0, `operations` counts the keys checked
-    for expiry. `range_bytes` is what a DELETE_RANGE has deleted, and `index_rows` the postponed rows done of a record.
-    """
+    """The progress within one log entry, and within its current command. It is stored as an UnfinishedEntry."""
 
     history_changes: int
+    """The length of the watches' history before the entry."""
     outcomes: list[bytes]
+    """The outcomes of the commands that have finished."""
+    phase: Literal["new", "expiring", "running"] = "new"
+    """The current command first removes the expired records under its keys, and then runs its operations."""
+    keys_checked: int = 0
+    """While expiring: how many of its keys are done."""
     version: int = 0
+    """While running: the version of its first change."""
     operations: int = 0
+    """While running: how many of its operations are done."""
     effects: bytes = b""
+    """While running: the effects of those operations."""
     range_bytes: int = 0
+    """While running a DELETE_RANGE: the size of the rows that it has deleted."""
     index_rows: int = 0
+    """How many index rows of the first postponed record are written."""
     last_run: int = 0
     """The position of the command that ran last, which is charged for postponed index rows. It is not stored."""
 
     def end_command(self) -> tuple[int, bytes]:
         """Return the version and the effects of a command whose operations have all run."""
         ended = self.version, self.effects
+        self.phase, self.keys_checked = "new", 0
         self.version, self.operations, self.effects = 0, 0, b""
         self.range_bytes = 0
         return ended
@@ -44,7 +53,7 @@ class EntryProgress(msgspec.Struct):
                 history_changes=self.history_changes,
                 commands=len(self.outcomes),
                 version=self.version,
-                operations=self.operations,
+                operations=self.keys_checked if self.phase == "expiring" else self.operations,
                 effects=self.effects,
                 range_bytes=self.range_bytes,
                 index_rows=self.index_rows,
@@ -57,7 +66,14 @@ class EntryProgress(msgspec.Struct):
         if stored.term != entry.term or stored.commands > len(entry.commands):
             raise Damaged("the state of the group has the beginning of another entry")
         self.history_changes = stored.history_changes
-        self.version, self.operations, self.effects = stored.version, stored.operations, stored.effects
+        # The stored form has one counter for both phases. Only a running command has a version.
+        if stored.version:
+            self.phase, self.keys_checked, self.operations = "running", 0, stored.operations
+        elif stored.operations:
+            self.phase, self.keys_checked, self.operations = "expiring", stored.operations, 0
+        else:
+            self.phase, self.keys_checked, self.operations = "new", 0, 0
+        self.version, self.effects = stored.version, stored.effects
         self.range_bytes = stored.range_bytes
         self.index_rows = stored.index_rows
         self.outcomes += [b""] * (stored.commands - len(self.outcomes))

@@ -21,7 +21,8 @@ APPLIED, followed by these effects.
 An entry with much work *pauses*, so that it neither blocks the event loop nor fills the memory. The stages then return
 None or False, `_progress` keeps the position, and the caller later applies the same entry again to continue.
 
-Commands with a `step` belong to a transaction across partitions (transactions.py). See docs/internals/formats.md.
+A command with a `step` belongs to a transaction across partitions (transactions.py): a "prepare" locks the keys of one
+part, and a "decide" runs like a write and commits the parts. See docs/internals/formats.md.
 """
 
 from collections.abc import Sequence
@@ -38,9 +39,10 @@ from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
 from .anchor_notes import note_keys, record_note, with_first_anchor
 from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
+from .bulk_restore import BulkRestore
 from .claims import StoredClaims
 from .contract import advance, stage_state
-from .cost import SLICE_WORK_MAX, UNCHARGED_BYTES_MAX, cost_to_append
+from .cost import UNCHARGED_BYTES_MAX
 from .declared_indexes import DeclaredIndexes
 from .dedupe import DEDUPE_BYTES_MAX, DEDUPE_RECORDS_MAX, READ_ONLY_KEPT_BYTES_MAX, DedupeTable, storable
 from .encoding import (
@@ -64,7 +66,6 @@ from .encoding import (
     encode_outcome,
     lacks_rows,
     split_expiry,
-    split_valid_indexes,
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
@@ -85,8 +86,6 @@ from .operations import (
     PLAIN_KINDS,
     REFUSE,
     RESTORE,
-    RESTORED_CONTENT_AT,
-    RESTORED_VERSION_AT,
     SET,
     STANDBY_STEP,
     TRANSACT,
@@ -105,8 +104,6 @@ from .staged import StagedBatch
 from .transactions import Transactions
 from .unique_entries import Grants, UniqueEntries, are_uncontested
 
-RESTORED_EFFECT = bytes([RESTORED])
-NO_TTL = bytes(8)
 KIND_OF, KEY_OF = itemgetter(0), itemgetter(1)
 
 RANGE_KEYS_MAX = 64
@@ -172,16 +169,16 @@ class RecordStateMachine:
             dedupe=self.dedupe,
             branches=self._branches,
         )
+        self._bulk_restore = BulkRestore(group=group, state=state, indexes=self.indexes)
         self._group = group
         self._row_prefix = prefix(Kind.ROW, group)
-        self._index_prefix = prefix(Kind.INDEX, group)
         self._parsed: dict[int, tuple[LogEntry, list[ParsedCommand]]] = {}
         """The commands of entries that are not applied yet, by index. Another entry may have taken an index since."""
         self._proposed_steps: dict[bytes, ParsedCommand] = {}
         """The parsed transaction steps that this leader has proposed, by their bytes."""
         self._progress = EntryProgress(0, [])
 
-    # The path of a plain write
+    # Applying an entry
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
         """Apply a log entry, and return the encoded outcome (encoding.py) of each command. See `StateMachine`.
@@ -193,7 +190,7 @@ class RecordStateMachine:
         before = self._begin_entry(index, entry, commands, staged)
         outcomes = self._progress.outcomes
 
-        if not state.postponed_records:
+        if not state.postponed_records:  # the usual case
             is_finished = self._apply_commands(commands, staged)
         else:
             self._write_postponed_index_rows(staged)
@@ -208,8 +205,26 @@ class RecordStateMachine:
         stage_state(state, self._group, staged)
         return outcomes if is_finished else None
 
+    def _begin_entry(
+        self, index: int, entry: LogEntry, commands: Sequence[ParsedCommand], staged: StagedBatch
+    ) -> BeforeEntry:
+        """Move the group's state to the entry's index, term and log time, and set `_progress` to where it starts."""
+        state = self.state
+        # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
+        configuration = None if commands else state.configuration.SerializeToString()
+        before = BeforeEntry(state.applied_term, state.configuration_index, configuration)
+        advance(state, index, entry)
+        if entry.term != before.applied_term and state.recovered_modes:
+            self._adopt_recovered_modes(entry.term)
+        if state.HasField("unfinished"):  # this entry has paused before
+            self._progress.resume(state, entry)
+        else:
+            self.dedupe.evict(len(commands), staged)
+            self._progress = EntryProgress(state.history_changes, [])
+        return before
+
     def _apply_commands(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
-        """Apply the commands that have no outcome yet, and shorten the watches' history. False after a pause."""
+        """Apply the commands that have no outcome yet. False after a pause."""
         progress = self._progress
         cost = staged.cost
         for command in commands[len(progress.outcomes) :]:
@@ -226,38 +241,54 @@ class RecordStateMachine:
             progress.outcomes.append(outcome)
             if self.state.postponed_records:  # the next command may read the index, which lacks some rows now
                 return False
-        return not self.state.history_until_ms or self.history.evict(progress.history_changes, staged)
+        if self.state.history_until_ms:  # the partition keeps its changes for watches: drop the oldest
+            return self.history.evict(progress.history_changes, staged)
+        return True
+
+    def _pause(self, index: int, entry: LogEntry, before: BeforeEntry) -> None:
+        """Mark the entry as not applied yet, and store how far it has got, so that it continues after a restart."""
+        state = self.state
+        state.applied_index, state.applied_term = index - 1, before.applied_term
+        if before.configuration is not None:
+            state.configuration_index = before.configuration_index
+            state.configuration.ParseFromString(before.configuration)
+        self._progress.pause(state, entry)
+
+    def _write_postponed_index_rows(self, staged: StagedBatch) -> None:
+        """Stage some of the index rows that a very expensive command has left for later (index_rows.py)."""
+        progress, changed_before = self._progress, staged.cost.changed
+        self._index_rows.catch_up(progress, staged)
+        staged.changed_by.append((progress.last_run, staged.cost.changed - changed_before))
+
+    # The four stages of a command
 
     def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
-        # A plain write skips these four cases. The first three can be repeated without harm, so they need no lookup:
-        # upkeep of indexes, upkeep of backups, and the transaction steps that `transactions.answer` handles by itself.
+        # A write is none of these three kinds. They can be repeated without harm, so they need no lookup.
         if command.index_command is not None:
             self.indexes.apply(command.index_command, staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
             return self._apply_for_backup(command.backup_command, staged)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
-            return answer  # the step's outcome. It is None for a new part or a decision, which go on like a write
+            return answer  # only a new "prepare" or "decide" has no answer yet, and goes on like a write
+
         if command.finds_anchor:  # its caller chose only the request id: look up the anchor, then come back here
             return self._apply_at_first_anchor(command, staged)
-
-        # The usual path: look for the outcome of an earlier attempt, else execute the command and store its outcome.
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):  # a retry
             return known
+
         try:
             outcome = self._check_and_execute(command, staged)
-        except NotApplied as reason:  # no outcome is stored, so the gateway can send the command again
-            self._progress.end_command()
-            if command.step is not None and reason.verdict is Verdict.NEEDS_CLAIMS:
-                # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
-                self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
-            return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
+        except NotApplied as reason:
+            return self._reject(command, reason, staged)
+        if outcome is None:
+            return None
 
         only_locks = command.step_kind == "prepare"  # the part of a transaction gets its outcome when it finishes
-        if known is None and outcome is not None and not only_locks:
+        if known is None and not only_locks:
             # A large outcome of a read-only command is stored without the rows that it has read. A retry reads again.
             kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)
             self.dedupe.record(key, kept, command.owner, staged)
@@ -282,37 +313,30 @@ class RecordStateMachine:
             wanted = wanted_locks(command)
             self.transactions.check_admissible(command, wanted, staged)
             if command.step_kind == "prepare":
-                return self._prepare(command, wanted, staged)
-        is_resumed = progress.version or progress.operations
-        if state.has_unique_index and not is_resumed and not is_transaction(command.operations):
+                return self._prepare_part(command, wanted, staged)
+        if state.has_unique_index and progress.phase == "new" and not is_transaction(command.operations):
             self._unique.check_operations(command.operations, grants_of(command), staged)
 
-        if not self._execute(command, progress, staged):
+        if not self._execute(command, staged):
             return None
         version, effects = progress.end_command()
         if step is not None:  # the decision that commits a transaction
             effects += self.transactions.decide(step, effects, staged)
         return encode_outcome(Verdict.APPLIED, state.log_time_ms, command.fingerprint, version, effects)
 
-    def _execute(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
+    def _execute(self, command: ParsedCommand, staged: StagedBatch) -> bool:
         """Remove the expired records under the keys of a command, then run its operations. False after a pause.
 
-        `progress` tells where a paused command continues. It is stored, and its fields serve both phases:
-
-            phase       progress.version                 progress.operations
-            1. expire   0, which no record has           the keys checked for expiry
-            2. run      that of the first change         the operations that have run
-
-        Raises NotApplied if the command itself has changed nothing.
+        Their effects go to `_progress`. Raises NotApplied if the command itself has changed nothing.
         """
-        operations = command.operations
-        if not progress.version:  # phase 1, which has nothing to do in a partition without TTLs
-            if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
+        state, progress, operations = self.state, self._progress, command.operations
+        if progress.phase != "running":
+            if state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], staged):
                 return False
-            progress.version, progress.operations = self.state.revision + 1, 0  # phase 2 begins, and counts anew
+            progress.phase, progress.version = "running", state.revision + 1
 
-        # The usual path: unconditional Sets and Deletes, in a partition where no record has a TTL.
-        is_plain = not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
+        # The usual command is plain: it has unconditional Sets and Deletes, in a partition where no record has a TTL.
+        is_plain = not state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
         if is_plain and command.step is not None:
             # A command that has claimed unique values is plain only if no other record can hold them. That is not
             # checked again after a pause, because it parses all of the command's index entries.
@@ -321,16 +345,9 @@ class RecordStateMachine:
             progress.effects += self._change_records(operations[progress.operations :], staged)
             progress.operations = len(progress.effects)  # each has an effect of one byte
             return progress.operations == len(operations)
-
-        # All other commands, and all commands once a single record has a TTL, depend on what is stored.
-        if not command.has_patches:
-            return self._execute_by_kind(command, progress, staged)
-        before = self.state.SerializeToString()
-        try:
-            return self._execute_by_kind(command, progress, staged)
-        except OtherBase:  # the leader has computed a patch from another value than the stored one
-            self.state.ParseFromString(before)
-            raise
+        if command.has_patches:
+            return self._execute_with_patches(command, staged)
+        return self._execute_by_kind(command, staged)
 
     def _change_records(  # noqa: C901, PLR0912, PLR0915 - every write passes this loop, so it makes few calls
         self,
@@ -415,51 +432,118 @@ class RecordStateMachine:
 
     # Operations that depend on what is stored
 
-    def _execute_by_kind(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
-        """Run a command whose first operation says how. Returns False after a pause. Raises NotApplied."""
-        operations = command.operations
+    def _execute_by_kind(self, command: ParsedCommand, staged: StagedBatch) -> bool:
+        """Run a command that is not plain. Returns False after a pause. Raises NotApplied."""
+        progress, operations = self._progress, command.operations
+
+        # A first operation of one of these kinds stands for the whole command.
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            if (ranges_hold := self._range_checks.hold(command, staged)) is not None:
-                progress.effects = self._branches.transact(command, staged, ranges_hold=ranges_hold)
-            return ranges_hold is not None
-        grants = grants_of(command)
-        evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
+            return self._transact(command, staged)
         if kind == DELETE_RANGE:
             return self._delete_range(Bounds(key, rest), staged)
-        if kind in KEEPING_HISTORY:
+        if kind in KEEPING_HISTORY:  # a watch wants the partition to keep its changes
             self.history.keep(kind)
             progress.effects = NO_EFFECT
-        elif kind == NOTE:
+            return True
+        if kind == NOTE:  # it only stores its operand as the outcome of its request
             progress.effects = encode_effect(FOUND, len(rest)) + rest
-        elif command.has_patches:
+            return True
+
+        # Any other command has operations on single records. Patches and most restores are applied in one piece.
+        grants = grants_of(command)
+        evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
+        if command.has_patches:
             progress.effects = self._patch(operations, evaluate, staged)
-        elif (
-            kind in (RESTORE, STANDBY_STEP)
-            and not (progress.operations or grants)
-            and (effects := self._restore_new(operations, staged))
-        ):
+            return True
+        begins_restore = kind in (RESTORE, STANDBY_STEP) and not progress.operations
+        if begins_restore and not grants and (effects := self._bulk_restore.try_apply(operations, staged)):
             progress.effects = effects
-        else:
-            assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
-            for operation in operations[progress.operations :]:
-                progress.effects += evaluate(operation, staged)
-                progress.operations += 1
-                if staged.must_pause:
-                    return progress.operations == len(operations)
-        return True
+            return True
+        assert kind not in GROUP_KINDS, f"the kind {kind} has a row of OPCODES, but no effect"
+        for operation in operations[progress.operations :]:
+            progress.effects += evaluate(operation, staged)
+            progress.operations += 1
+            if staged.must_pause:
+                break
+        return progress.operations >= len(operations)
+
+    def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
+        """Apply an operation of any kind to a record that has not expired. Returns its effect."""
+        kind, key, rest = operation
+        if kind == REFUSE:  # it stands in for a write that was refused before it was logged, and carries its effect
+            return rest
+
+        # 1. Work out what becomes of the stored record (evaluation.py).
+        row, old_expiry_ms = split_expiry(self._row(key, staged))
+        try:
+            plain = to_plain_operation(kind, rest, row)
+        except Refused as refused:  # for example, its condition is not met
+            return refused.effect
+        if plain is None:  # it leaves the record alone
+            return NO_EFFECT
+        if plain.kind == INDEX_RECORD:  # an index build adds entries, and the record keeps its version
+            self.indexes.add_entries(key, version_of(row), plain.content, staged)
+            return NO_EFFECT
+        is_restored = bool(plain.versions)  # only a record from a backup brings its own versions
+        if is_restored and int.from_bytes(plain.versions[:8], "big") > self.state.revision:
+            return encode_effect(ABOVE_REVISION, self.state.revision)
+
+        # 2. Take the old expiry off the row, because `_change_records` knows only rows without one.
+        self.instants.preserve(key, staged, is_restored=is_restored)
+        expiry_ms = expiry_after_write(old_expiry_ms, plain.ttl_ms, self.state.log_time_ms)
+        if old_expiry_ms:
+            self.expiry_index.detach(key, row, old_expiry_ms, staged)
+
+        # 3. Write or delete the record, and give it its new expiry.
+        if plain.kind is None:  # only the expiry changes
+            assert row, "only a record that exists can keep its content"
+            staged.cost.add_rows(written=len(key) + len(row))
+            effect = NO_EFFECT if is_restored else encode_effect(EXPIRY_SET, version_of(row))
+        elif is_restored:
+            effect = self._restore(key, plain, row, self._live_expiries(old_expiry_ms, expiry_ms), staged)
+        else:  # the usual case
+            expiries = self._live_expiries(old_expiry_ms, expiry_ms) if old_expiry_ms or expiry_ms else NO_EXPIRIES
+            effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
+        if expiry_ms or plain.kind is None:
+            self._set_expiry(key, expiry_ms, staged)
+
+        # An increment also reports the new number.
+        return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
+
+    def _evaluate_claimed(self, grants: Grants, operation: Operation, staged: StagedBatch) -> bytes:
+        """Apply an operation like `_evaluate`, but refuse it if it would duplicate a value in a unique index."""
+        before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
+        effect = self._evaluate(operation, tentative)
+        if refusal := self._unique.refusal(tentative, staged, grants):
+            self.state.ParseFromString(before)
+            return refusal
+        staged.changes.update(tentative.changes)
+        return effect
+
+    def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
+        """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
+        version = int.from_bytes(plain.versions[:8], "big")
+        if not may_keep_version(self.state, version, version_of(row) if row else 0):
+            return self._change_records([(SET, key, plain.content)], staged, expiries)
+        self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
+        return encode_effect(RESTORED, version)
 
     def _row(self, key: bytes, staged: StagedBatch) -> bytes:
         """The payload of a row; empty if there is none."""
         stored = staged.get(self._row_prefix + key)
         return b"" if stored is None else verify_checksum(stored)
 
-    def _remove_all_expired(self, keys: Sequence[bytes], progress: EntryProgress, staged: StagedBatch) -> bool:
+    # Expiry
+
+    def _remove_all_expired(self, keys: Sequence[bytes], staged: StagedBatch) -> bool:
         """Remove the expired records under the keys. False after a pause, which comes only after some progress."""
-        while self.state.expiring_keys and progress.operations < len(keys):
-            self._remove_expired(keys[progress.operations], staged)
-            progress.operations += 1
-            if staged.must_pause and progress.operations < len(keys):
+        progress = self._progress
+        progress.phase = "expiring"
+        while self.state.expiring_keys and progress.keys_checked < len(keys):
+            self._remove_expired(keys[progress.keys_checked], staged)
+            progress.keys_checked += 1
+            if staged.must_pause and progress.keys_checked < len(keys):
                 return False
         return True
 
@@ -472,6 +556,83 @@ class RecordStateMachine:
             self.instants.preserve(key, staged)
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
+
+    def _set_expiry(self, key: bytes, expiry_ms: int, staged: StagedBatch) -> None:
+        """Give a row without an expiry its new one, or leave it so. That takes no revision, but journals need it."""
+        if expiry_ms:
+            self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
+        if self.state.journals:
+            self.journals.note(key, staged.get(self._row_prefix + key), staged)
+
+    def _live_expiries(self, old_ms: int, new_ms: int) -> Expiries:
+        now_ms = self.state.log_time_ms
+        return Expiries(old_ms=as_live(old_ms, now_ms), new_ms=as_live(new_ms, now_ms))
+
+    # Retries and the order of a batch
+
+    def _reject(self, command: ParsedCommand, reason: NotApplied, staged: StagedBatch) -> bytes:
+        """The outcome of a command that was not applied. It is not stored, so the gateway can send it again."""
+        self._progress.end_command()
+        if command.step is not None and reason.verdict is Verdict.NEEDS_CLAIMS:
+            # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
+            self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
+        return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
+
+    def _apply_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+        """Apply a command under the anchor of its request's first attempt (anchor_notes.py). None after a pause."""
+        state = self.state
+        try:
+            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
+        except NotApplied as reason:
+            return encode_outcome(reason.verdict, state.log_time_ms)
+        records_before = state.dedupe_records
+        outcome = self._apply_once(anchored, staged)
+        has_stored_outcome = state.dedupe_records > records_before
+        if note_key is not None and has_stored_outcome:
+            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
+        return outcome
+
+    def _has_outcome(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
+        """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
+        return staged.get(self.dedupe.key(predecessor, staged)) is not None
+
+    # Transactions, patches and range deletes
+
+    def _transact(self, command: ParsedCommand, staged: StagedBatch) -> bool:
+        """Run a transaction (branches.py). It can pause only before that, while it checks what its queries read."""
+        ranges_hold = self._range_checks.hold(command, staged)
+        if ranges_hold is None:
+            return False
+        self._progress.effects = self._branches.transact(command, staged, ranges_hold=ranges_hold)
+        return True
+
+    def _prepare_part(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes | None:
+        """Remove the expired records under the keys of a part, then lock them. None after a pause."""
+        if self.state.expiring_keys:
+            keys = [name for name in wanted if isinstance(name, bytes)]
+            if not self._remove_all_expired(keys, staged):
+                return None
+        self._progress.end_command()
+        return self.transactions.prepare(command, wanted, staged)
+
+    def _execute_with_patches(self, command: ParsedCommand, staged: StagedBatch) -> bool:
+        """Like `_execute_by_kind`, but undo the changes to the group's counters if a patch does not fit its record."""
+        before = self.state.SerializeToString()
+        try:
+            return self._execute_by_kind(command, staged)
+        except OtherBase:  # the leader has computed a patch from another value than the stored one
+            self.state.ParseFromString(before)
+            raise
+
+    def _patch(self, operations: Sequence[Operation], evaluate: Evaluate, staged: StagedBatch) -> bytes:
+        """Apply operations with patches among them, without a pause. Raises OtherBase, and then stages nothing."""
+        keys = {key: None for kind, key, _ in operations if kind != REFUSE}
+        if any(size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for key in keys)):
+            raise OtherBase  # the leader has seen far smaller records
+        tentative = StagedBatch(staged, WriteBatch())
+        effects = b"".join([evaluate(operation, tentative) for operation in operations])
+        staged.changes.update(tentative.changes)
+        return effects
 
     def _delete_range(self, bounds: Bounds, staged: StagedBatch) -> bool:
         """Delete the first records of a range. Its effects are that of each Delete, and the next key if there is one.
@@ -500,187 +661,7 @@ class RecordStateMachine:
             progress.effects += encode_effect(FOUND, len(locked)) + locked
         return True
 
-    def _patch(self, operations: Sequence[Operation], evaluate: Evaluate, staged: StagedBatch) -> bytes:
-        """Apply operations with patches among them, without a pause. Raises OtherBase, and then stages nothing."""
-        keys = {key: None for kind, key, _ in operations if kind != REFUSE}
-        if any(size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for key in keys)):
-            raise OtherBase  # the leader has seen far smaller records
-        tentative = StagedBatch(staged, WriteBatch())
-        effects = b"".join([evaluate(operation, tentative) for operation in operations])
-        staged.changes.update(tentative.changes)
-        return effects
-
-    def _evaluate_claimed(self, grants: Grants, operation: Operation, staged: StagedBatch) -> bytes:
-        """Apply an operation like `_evaluate`, but refuse it if it would duplicate a value in a unique index."""
-        before, tentative = self.state.SerializeToString(), StagedBatch(staged, WriteBatch())
-        effect = self._evaluate(operation, tentative)
-        if refusal := self._unique.refusal(tentative, staged, grants):
-            self.state.ParseFromString(before)
-            return refusal
-        staged.changes.update(tentative.changes)
-        return effect
-
-    def _evaluate(self, operation: Operation, staged: StagedBatch) -> bytes:
-        """Apply an operation of any kind to a record that has not expired. Returns its effect."""
-        kind, key, rest = operation
-        if kind == REFUSE:
-            return rest
-        row, old_expiry_ms = split_expiry(self._row(key, staged))
-        try:
-            plain = to_plain_operation(kind, rest, row)
-        except Refused as refused:
-            return refused.effect
-        if plain is None:
-            return NO_EFFECT
-        if plain.kind == INDEX_RECORD:
-            self.indexes.add_entries(key, version_of(row), plain.content, staged)
-            return NO_EFFECT
-        if plain.versions and int.from_bytes(plain.versions[:8], "big") > self.state.revision:
-            return encode_effect(ABOVE_REVISION, self.state.revision)
-        self.instants.preserve(key, staged, is_restored=bool(plain.versions))
-        expiry_ms = expiry_after_write(old_expiry_ms, plain.ttl_ms, self.state.log_time_ms)
-        if old_expiry_ms:
-            self.expiry_index.detach(key, row, old_expiry_ms, staged)
-        if plain.kind is None:
-            assert row, "only a record that exists can keep its content"
-            staged.cost.add_rows(written=len(key) + len(row))
-            effect = NO_EFFECT if plain.versions else encode_effect(EXPIRY_SET, version_of(row))
-        elif plain.versions:
-            effect = self._restore(key, plain, row, self._live_expiries(old_expiry_ms, expiry_ms), staged)
-        else:
-            expiries = self._live_expiries(old_expiry_ms, expiry_ms) if old_expiry_ms or expiry_ms else NO_EXPIRIES
-            effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
-        if expiry_ms or plain.kind is None:
-            self._set_expiry(key, expiry_ms, staged)
-        return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
-
-    def _set_expiry(self, key: bytes, expiry_ms: int, staged: StagedBatch) -> None:
-        """Give a row without an expiry its new one, or leave it so. That takes no revision, but journals need it."""
-        if expiry_ms:
-            self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
-        if self.state.journals:
-            self.journals.note(key, staged.get(self._row_prefix + key), staged)
-
-    def _live_expiries(self, old_ms: int, new_ms: int) -> Expiries:
-        now_ms = self.state.log_time_ms
-        return Expiries(old_ms=as_live(old_ms, now_ms), new_ms=as_live(new_ms, now_ms))
-
-    def _restore_new(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
-        """The fast path of a restore, for new records without a TTL that nobody watches. It equals `_evaluate`.
-
-        Returns the effects. For any other command it changes nothing, and returns none.
-        """
-        state, row_prefix, index_prefix = self.state, self._row_prefix, self._index_prefix
-        first_effect = NO_EFFECT if operations[0][0] == STANDBY_STEP else b""
-        operations = operations[len(first_effect) :]
-        if state.instants or state.history_until_ms or state.journals or not operations:
-            return b""
-        changes: dict[bytes, bytes] = {}
-        versions, size = [], 0
-        indexed = []
-        cost = cost_to_append(
-            0, [(key, rest[RESTORED_CONTENT_AT:]) for kind, key, rest in operations if kind == RESTORE]
-        )
-        if cost.work > SLICE_WORK_MAX:  # `_evaluate` can pause
-            return b""
-        for kind, key, rest in operations:
-            row_key = row_prefix + key
-            if kind != RESTORE or not rest.startswith(NO_TTL) or row_key in changes or staged.get(row_key) is not None:
-                return b""
-            changes[row_key] = add_checksum(ROW + rest[RESTORED_VERSION_AT:])
-            versions.append(rest[RESTORED_VERSION_AT : RESTORED_VERSION_AT + 8])
-            content = rest[RESTORED_CONTENT_AT:]
-            size += len(key) + len(content) - SIZE_BYTES
-            if entries := split_valid_indexes(content):
-                indexed.append((content, entries))
-            for entry in entries:
-                changes[index_prefix + entry + key] = b""
-        if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
-            return b""
-        self.indexes.note_gaps(((SET, key, rest[RESTORED_CONTENT_AT:]) for _, key, rest in operations), staged)
-        for content, entries in indexed:
-            self.indexes.note_value(content, staged)
-            if len(entries) > 1:
-                self.indexes.note_entries(entries, staged)
-        staged.changes.update(changes)
-        staged.cost.work += cost.work
-        staged.cost.written += cost.written
-        state.revision += len(versions)
-        state.keys += len(versions)
-        state.bytes += size
-        return first_effect + RESTORED_EFFECT + RESTORED_EFFECT.join(versions)
-
-    def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
-        """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
-        version = int.from_bytes(plain.versions[:8], "big")
-        if not may_keep_version(self.state, version, version_of(row) if row else 0):
-            return self._change_records([(SET, key, plain.content)], staged, expiries)
-        self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
-        return encode_effect(RESTORED, version)
-
-    # The beginning of an entry, pauses, and commands that are not writes
-
-    def _begin_entry(
-        self, index: int, entry: LogEntry, commands: Sequence[ParsedCommand], staged: StagedBatch
-    ) -> BeforeEntry:
-        """Move the group's state to the entry's index, term and log time, and set `_progress` to where it starts."""
-        state = self.state
-        # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
-        configuration = None if commands else state.configuration.SerializeToString()
-        before = BeforeEntry(state.applied_term, state.configuration_index, configuration)
-        advance(state, index, entry)
-        if entry.term != before.applied_term and state.recovered_modes:
-            self._adopt_recovered_modes(entry.term)
-        if state.HasField("unfinished"):  # this entry has paused before
-            self._progress.resume(state, entry)
-        else:
-            self.dedupe.evict(len(commands), staged)
-            self._progress = EntryProgress(state.history_changes, [])
-        return before
-
-    def _pause(self, index: int, entry: LogEntry, before: BeforeEntry) -> None:
-        """Mark the entry as not applied yet, and store how far it has got, so that it continues after a restart."""
-        state = self.state
-        state.applied_index, state.applied_term = index - 1, before.applied_term
-        if before.configuration is not None:
-            state.configuration_index = before.configuration_index
-            state.configuration.ParseFromString(before.configuration)
-        self._progress.pause(state, entry)
-
-    def _write_postponed_index_rows(self, staged: StagedBatch) -> None:
-        """Stage some of the index rows that a very expensive command has left for later (index_rows.py)."""
-        progress, changed_before = self._progress, staged.cost.changed
-        self._index_rows.catch_up(progress, staged)
-        staged.changed_by.append((progress.last_run, staged.cost.changed - changed_before))
-
-    def _adopt_recovered_modes(self, term: int) -> None:
-        """Become frozen, a standby or writable, if `ringhold recover` has ordered that for the terms after its own."""
-        recovered = self.state.recovered_modes
-        while recovered and term > recovered[0].after_term:
-            self._adopt_mode(recovered.pop(0).mode)
-
-    def _apply_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
-        """Apply a command under the anchor of its request's first attempt (anchor_notes.py). None after a pause."""
-        state = self.state
-        try:
-            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
-        except NotApplied as reason:
-            return encode_outcome(reason.verdict, state.log_time_ms)
-        records_before = state.dedupe_records
-        outcome = self._apply_once(anchored, staged)
-        has_stored_outcome = state.dedupe_records > records_before
-        if note_key is not None and has_stored_outcome:
-            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
-        return outcome
-
-    def _prepare(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes | None:
-        """Remove the expired records under the keys of a part, then lock them. None after a pause."""
-        if self.state.expiring_keys:
-            keys = [name for name in wanted if isinstance(name, bytes)]
-            if not self._remove_all_expired(keys, self._progress, staged):
-                return None
-        self._progress.end_command()
-        return self.transactions.prepare(command, wanted, staged)
+    # Backups, and the modes of a cluster: writable, frozen or standby
 
     def _apply_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
         """Apply a backup command, which can be repeated and so needs no stored outcome. None after a pause."""
@@ -697,16 +678,31 @@ class RecordStateMachine:
         effects = encode_details(self.journals.describe_point(command)) if is_point else b""
         return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
 
+    def _adopt_recovered_modes(self, term: int) -> None:
+        """Become frozen, a standby or writable, if `ringhold recover` has ordered that for the terms after its own."""
+        recovered = self.state.recovered_modes
+        while recovered and term > recovered[0].after_term:
+            self._adopt_mode(recovered.pop(0).mode)
+
     def _adopt_mode(self, mode: GroupMode) -> None:
         adopt_mode(self.state, mode)
         if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
             self.journals.end_all()
 
-    def _has_outcome(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
-        """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
-        return staged.get(self.dedupe.key(predecessor, staged)) is not None
+    # Parsing each command only once
 
-    # What the leader and the applier ask before an entry is applied
+    def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
+        """The parsed commands of an entry. They are kept until it is applied."""
+        if index in self._parsed:
+            parsed_entry, commands = self._parsed[index]
+            if parsed_entry is entry:
+                return commands
+        if proposed := self._proposed_steps:
+            commands = [proposed.pop(each) if each in proposed else parse_command(each) for each in entry.commands[:]]
+        else:  # saves hashing large commands
+            commands = parse_commands(entry)
+        self._parsed[index] = entry, commands
+        return commands
 
     def parse(self, index: int, entry: LogEntry) -> None:
         self._parsed[index] = entry, parse_commands(entry)
@@ -717,6 +713,8 @@ class RecordStateMachine:
             self._proposed_steps.clear()
         if len(step.logged) <= KEPT_ROW_BYTES_MAX:
             self._proposed_steps[step.logged] = step
+
+    # What the leader asks before it logs a command
 
     def foresee_claims(self, command: ParsedCommand, operations: Sequence[Operation], engine: Reader) -> bytes | None:
         """The unique values that a command must claim, encoded as in its verdict NEEDS_CLAIMS. Raises Damaged.
@@ -744,16 +742,7 @@ class RecordStateMachine:
                 return None
         return self.dedupe.key(command, rows)
 
-    def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
-        parsed = self._parsed.get(index)
-        if parsed is None or parsed[0] is not entry:
-            if proposed := self._proposed_steps:
-                logged = entry.commands[:]
-                commands = [proposed.pop(each) if each in proposed else parse_command(each) for each in logged]
-            else:  # saves hashing large commands
-                commands = parse_commands(entry)
-            parsed = self._parsed[index] = entry, commands
-        return parsed[1]
+    # What the applier asks in order to prefetch rows
 
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
         """The keys of deduplication records and rows. See `StateMachine`."""

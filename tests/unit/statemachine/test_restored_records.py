@@ -31,7 +31,7 @@ def prepare(group, floor, restore_id=bytes(16)):
 def test_it_stores_what_the_long_way_does(key, version, ttl_ms, is_watched):
     """Replicas choose the way by where they have paused, so both must give the same rows and the same outcome."""
     short, long = Group(), Group()
-    long.state_machine._restore_new = lambda operations, staged: b""
+    long.state_machine._bulk_restore.try_apply = lambda operations, staged: b""
     for group in (short, long):
         group.run(encode_set(b"old", b""))
         prepare(group, 10)
