@@ -22,7 +22,8 @@ from ...api.errors import RingholdError
 from ...api.limits import Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadReply, Reply, Request
 from ...ring.topology import SYSTEM_GROUP
-from ..peers.exchange import PackedAnswer, PackedRow, RequestLost, Respond
+from ..peers.exchange import RequestLost, Respond
+from ..peers.packed_calls import PackedAnswer, PackedRow
 from ..query.leader.local_query import LocalQueries
 from ..query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting
 from ..reading.assumed_indexes import CatalogDiffers

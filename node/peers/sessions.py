@@ -5,8 +5,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from ..context import NodeContext
-from .exchange import Exchange, ExchangeConfig, PackedServer, RequestServer
+from .exchange import Exchange, ExchangeConfig, RequestServer
 from .links import LinkChanged, Links
+from .packed_calls import PackedServer
 from .raft_exchange import HeartbeatRider, RaftExchange, RaftExchangeConfig, RaftReceiver
 from .transport import PeerAddress, PeerHandlers, SnapshotServer, Transport
 

@@ -4,7 +4,8 @@ import asyncio
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ..peers.exchange import WORKING_CHECK_S, RequestLost
+from ..peers.exchange import RequestLost
+from ..peers.request_queue import WORKING_CHECK_S
 from ..replication.pending import Applied
 
 INTERVAL_S_MIN = 0.005

@@ -14,7 +14,8 @@ from functools import partial
 from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ..peers.exchange import Exchange, PackedOutcome, PackedRow, RequestLost, RequestNotSent
+from ..peers.exchange import Exchange, RequestLost, RequestNotSent
+from ..peers.packed_calls import PackedOutcome, PackedRow
 from ..replication.liveness import Liveness
 from ..replication.pending import Applied, ReadAnswer
 from ..statemachine.operations import Command

@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ..peers.exchange import PackedOutcome
+from ..peers.packed_calls import PackedOutcome
 from ..replication.commit_stages import CommitStages
 from ..replication.pending import Applied
 

@@ -21,7 +21,9 @@ import msgspec
 from ...api._internal.proximity import Proximity
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, Reply, Request
-from ..peers.exchange import WORKING_CHECK_S, Exchange, PackedOutcome, RequestLost, RequestNotSent
+from ..peers.exchange import Exchange, RequestLost, RequestNotSent
+from ..peers.packed_calls import PackedOutcome
+from ..peers.request_queue import WORKING_CHECK_S
 from ..replication.commit_stages import CommitStages
 from ..replication.groups import Groups, ReadMustWait
 from ..replication.liveness import Liveness

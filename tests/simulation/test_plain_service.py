@@ -9,7 +9,7 @@ from simulation.workloads.swarm import Draw
 from ringhold.api._internal.wire import coalescing
 from ringhold.api._internal.wire.coalesced_pages import CoalescedLookup
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame
-from ringhold.node.peers.exchange import RequestQueue
+from ringhold.node.peers.request_queue import RequestQueue
 
 pytestmark = pytest.mark.long
 

@@ -22,8 +22,9 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotChunk,
     SnapshotRequest,
 )
-from ringhold.node.peers.exchange import Exchange, ExchangeConfig, PackedOutcome, PackedRow, Respond
+from ringhold.node.peers.exchange import Exchange, ExchangeConfig, Respond
 from ringhold.node.peers.links import Links
+from ringhold.node.peers.packed_calls import PackedOutcome, PackedRow
 from ringhold.node.peers.raft_exchange import RaftExchange, RaftExchangeConfig
 from ringhold.node.peers.sessions import PeerSessions
 from ringhold.node.peers.transport import (

@@ -19,7 +19,8 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ReadRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.gateway import Gateway, GatewayHost
-from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent, unpacked_command
+from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ringhold.node.peers.packed_calls import unpacked_command
 from ringhold.node.query.leader.local_query import LocalQueries
 from ringhold.node.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
 from ringhold.node.replication.groups import Groups
