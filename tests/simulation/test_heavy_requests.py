@@ -24,7 +24,7 @@ from ringhold.node.replication.leader_transfer import DRAINING
 from ringhold.node.router.router import Router
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.statemachine import rehearsal
+from ringhold.node.statemachine import patch_results
 from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
@@ -304,7 +304,7 @@ async def test_the_entries_of_a_unique_index_are_not_looked_up_one_by_one(monkey
 @virtual_time
 async def test_small_patches_are_computed_in_slices(monkeypatch):
     """A patch takes its time even if its record has two bytes."""
-    computed = counting_calls(monkeypatch, rehearsal, "encode_result")
+    computed = counting_calls(monkeypatch, patch_results, "encode_result")
     patches = [{"patch": {"key": key, "merge": b'{"p":1}', "upsert": True}} for key in keys_of(1_000)]
     async with cluster(1) as made:
         assert await batch(made.node(0), patches) == []

@@ -30,7 +30,7 @@ from ringhold.node.router import ordered_commands, router
 from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, table_walk
 from ringhold.node.snapshots import live_transfer as live_copy
-from ringhold.node.statemachine import journals, parts, rehearsal
+from ringhold.node.statemachine import journals, parts, patch_results
 from ringhold.node.transactions import claims, coordinator, resolver, shared_claims
 
 from ..world import machines, seams
@@ -201,7 +201,7 @@ LIMITS: Mapping[str, Limit] = {
     ),
     "patch_budget": Limit(
         0.6,
-        [*constants("LOGGED_BYTES_MAX", 0, rehearsal), *constants("WORK_BYTES_MAX", 0, rehearsal)],
+        [*constants("LOGGED_BYTES_MAX", 0, patch_results), *constants("WORK_BYTES_MAX", 0, patch_results)],
         {"value_bytes_max": 512},  # neither budget is less than a multiple of this
     ),
     "slices": Limit(
@@ -274,7 +274,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("TESTED_BYTES_PER_PAGE_MAX", 3_000, filtered_queries),
             *constants("WORK_PER_STEP", 1, filtered_queries),
             *constants("WORK_PER_SLICE", 1, slices),
-            *constants("FILTER_WORK_MAX", 0, rehearsal),
+            *constants("FILTER_WORK_MAX", 0, patch_results),
         ],
     ),
     "views": Limit(0.5, constants("VIEW_BYTES_MAX", 32 * 1024, machines)),

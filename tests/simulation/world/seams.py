@@ -87,7 +87,7 @@ from ringhold.node.statemachine.operations import Condition
 from ringhold.node.statemachine.parts import Part, Parts
 from ringhold.node.statemachine.range_checks import RangeChecks
 from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.rehearsal import Rehearsal
+from ringhold.node.statemachine.rehearsal import UniqueCheck
 from ringhold.node.statemachine.transactions import Transactions
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
@@ -298,7 +298,7 @@ REPLICA_RECORD_SNAPSHOT_PROGRESS = method(Replica.record_snapshot_progress)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
 REPLICA_REPLY = method(Replica._reply)
 REPLICA_SET_BEGIN_INSTALL = method(ReplicaSet.begin_install)
-REHEARSAL_IS_DUPLICATE = method(Rehearsal._is_duplicate)
+REHEARSAL_IS_DUPLICATE = method(UniqueCheck.is_duplicate)
 REPLICA_SET_OPEN = method(ReplicaSet.open)
 REPLICA_SET_REMOVE_IF_NOT_MEMBER = method(ReplicaSet.remove_if_not_member)
 REPLICA_SET_CREATE_REPLICA = method(ReplicaSet._create_replica)

@@ -20,7 +20,18 @@ from ringhold.node.query.leader import sorting
 from ringhold.node.reading import pair_counts, projection, queries
 from ringhold.node.replication import lock_queues, predictions
 from ringhold.node.server import watch_call
-from ringhold.node.statemachine import branches, catalog, dedupe, history, instants, journals, parts, records, rehearsal
+from ringhold.node.statemachine import (
+    branches,
+    catalog,
+    dedupe,
+    history,
+    instants,
+    journals,
+    parts,
+    patch_results,
+    records,
+    rehearsal,
+)
 from ringhold.node.statemachine.derivation import ADDED_BYTES_MAX
 from ringhold.node.usage import service, tree
 from ringhold.node.watch import positions, streams
@@ -82,7 +93,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Added number": [merge_patch.DIGITS_MAX, merge_patch.EXPONENT_MAX],
     "Time zone names": [edits.ZONE_USES_MAX],
     "Stored records patched": [rehearsal.READ_BYTES_MAX],
-    "parsed JSON": [rehearsal.LOGGED_BYTES_MAX, merge_patch.WORK_BYTES_MAX],
+    "parsed JSON": [patch_results.LOGGED_BYTES_MAX, merge_patch.WORK_BYTES_MAX],
     "Pending writes": [predictions.PENDING_OPERATIONS_MAX, predictions.PENDING_BYTES_MAX],
     "`patch_first`": [first_notes.ROUNDS_MAX],
     "Watches per node": [streams.PARTITIONS_PER_WATCH],

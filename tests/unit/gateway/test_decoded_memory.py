@@ -17,7 +17,7 @@ from ringhold.api._internal.slicing import NEEDS_MEMORY
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria, PatchMatchesRequest, QueryRequest
 from ringhold.node.query.leader.local_query import LARGE_QUERIES_MAX
-from ringhold.node.statemachine import rehearsal
+from ringhold.node.statemachine import patch_results
 
 pytestmark = pytest.mark.long
 
@@ -101,7 +101,7 @@ async def test_commands_take_turns(holders) -> None:
 @virtual_time
 async def test_a_filter_that_has_found_a_record_can_patch_it() -> None:
     """Its work does not count as that of the patch, however much it is."""
-    value = json.dumps({"a": 7, "lax": float("nan"), "text": "x" * (rehearsal.WORK_BYTES_MAX // 16)}).encode()
+    value = json.dumps({"a": 7, "lax": float("nan"), "text": "x" * (patch_results.WORK_BYTES_MAX // 16)}).encode()
     async with small_cluster("a") as cluster:
         gateway = cluster.nodes["a"].gateway
         keys = [cluster.key_in(0, number) for number in range(2)]
