@@ -294,10 +294,10 @@ class RunningNode:
             context=context,
             replication=replication,
             router=router,
-            transactions=self.gateway.coordinator,
+            claiming_writes=self.gateway.claiming_writes,
             quotas=BuildQuotas(context=context, sums=self.quota_sums, read_mode=self.backups.modes.read),
         )
-        self.claim_audit = ClaimAudit(context=context, router=router, coordinator=self.gateway.coordinator)
+        self.claim_audit = ClaimAudit(context=context, router=router, claiming_writes=self.gateway.claiming_writes)
         self.scrubber = Scrubber(
             context=context,
             replication=replication,

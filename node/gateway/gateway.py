@@ -67,6 +67,7 @@ from ..statemachine.levels import check_enabled, not_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from ..transactions.claim_prediction import ClaimPredictor
+from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.coordinator import Coordinator
 from ..transactions.local_claims import LocalClaims
 from ..transactions.mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
@@ -374,7 +375,7 @@ class Gateway:
         if note_in(outcome) is not None:  # a PatchFirst, whose outcome is in the partition of its record
             notes = Notes(router=self.router, key=request.key, request=command, topology=topology, deadline=deadline)
             outcome = await notes.final_outcome(outcome)
-        completed = await self.coordinator.with_results(group, outcome, deadline)
+        completed = await self.coordinator.finish_looked_up(group, outcome, deadline)
         header = header_of(partition, topology, applied.log_time_ms)
         return resolve_response(completed or msgspec.structs.replace(outcome, results=()), header, user)
 
@@ -562,7 +563,10 @@ class Gateway:
             rng=rng,
             timeout_factor=factor,
         )
-        self.submitter = Submitter(router=router, coordinator=self.coordinator)
+        self.claiming_writes = ClaimingWrites(
+            coordinator=self.coordinator, clock=router.clock, topology=host.topology, rng=rng, timeout_factor=factor
+        )
+        self.submitter = Submitter(router=router, claiming_writes=self.claiming_writes)
         self.resolver = Resolver(
             router=router,
             coordinator=self.coordinator,

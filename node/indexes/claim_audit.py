@@ -25,8 +25,8 @@ from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged, decode_message
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, index_range, prefix, split_index_key
+from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.claims import group_of_claim
-from ..transactions.coordinator import Coordinator
 
 STEP_S_MAX = 3.0
 INDEX_WORK = 512
@@ -147,10 +147,10 @@ class ClaimAudit:
     It keeps only the first duplicate of each index in each group. When that is corrected, it looks for the next one.
     """
 
-    def __init__(self, *, context: NodeContext, router: Router, coordinator: Coordinator) -> None:
+    def __init__(self, *, context: NodeContext, router: Router, claiming_writes: ClaimingWrites) -> None:
         self.lookup = ClaimLookup(context=context, router=router)
         self._context = context
-        self._coordinator = coordinator
+        self._claiming_writes = claiming_writes
         self._first_duplicates: dict[IndexPart, bytes] = {}
         """The stored key of an index entry whose value another record has too."""
         self._is_rechecking = False
@@ -211,7 +211,9 @@ class ClaimAudit:
     async def _examine(self, part: IndexPart, suspects: dict[HeldEntry, bytes]) -> list[ScrubFinding]:
         """Lock the claims and the records, which shows what is true, and correct the claims. Raises RingholdError."""
         entries = sorted({entry for entry, _ in suspects})
-        probed = await self._coordinator.collect_claims(part.group, entries, self._deadline(), suspects=list(suspects))
+        probed = await self._claiming_writes.collect_claims(
+            part.group, entries, self._deadline(), suspects=list(suspects)
+        )
         name = public_name(part.name)
         findings = []
         for (entry, key), stored_key in suspects.items():

@@ -18,7 +18,7 @@ from ..statemachine.catalog import load_copy
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..storage.checksums import Damaged, decode_message
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, keys_with_prefix, kind_range
-from ..transactions.coordinator import Coordinator
+from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.plans import group_of_key
 
 PAGE_CLAIMS_MAX = 64
@@ -44,12 +44,12 @@ class ClaimCollector:
     """Collects void claims, while this node leads a partition with claims. `examined` and `suspected` count claims."""
 
     def __init__(
-        self, *, context: NodeContext, router: Router, coordinator: Coordinator, replica_set: ReplicaSet
+        self, *, context: NodeContext, router: Router, claiming_writes: ClaimingWrites, replica_set: ReplicaSet
     ) -> None:
         self.examined = self.suspected = 0
         self._context = context
         self._router = router
-        self._coordinator = coordinator
+        self._claiming_writes = claiming_writes
         self._replica_set = replica_set
         self._is_running = False
         self._contents: list[tuple[int, int]] = []
@@ -127,7 +127,7 @@ class ClaimCollector:
         void = {entry for entry, key in named if key in found and entry not in found[key]}
         if suspects := void | {entry for entry, key in named if key not in found}:
             self.suspected += len(suspects)
-            await self._coordinator.collect_claims(group, sorted(suspects), self._deadline())
+            await self._claiming_writes.collect_claims(group, sorted(suspects), self._deadline())
         return len(void)
 
     async def _entries_of(self, keys: Sequence[bytes]) -> dict[bytes, Sequence[bytes]]:

@@ -35,7 +35,7 @@ from ..statemachine.catalog import (
     rules_of,
 )
 from ..statemachine.stored_names import public_name, stored_name
-from ..transactions.coordinator import Coordinator
+from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.submitter import Submitter
 from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder
@@ -89,12 +89,12 @@ class IndexService:
         context: NodeContext,
         replication: Replication,
         router: Router,
-        transactions: Coordinator,
+        claiming_writes: ClaimingWrites,
         quotas: BuildQuotas,
     ) -> None:
         self._context = context
         self._quotas = quotas
-        submitter = Submitter(router=router, coordinator=transactions)
+        submitter = Submitter(router=router, claiming_writes=claiming_writes)
         self.builder = builder = IndexBuilder(
             context=context, replication=replication, submitter=submitter, quotas=quotas
         )
@@ -102,7 +102,7 @@ class IndexService:
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
         self._empty_builds = EmptyBuilds(context=context, catalogs=self.catalogs)
         self.claim_collector = ClaimCollector(
-            context=context, router=router, coordinator=transactions, replica_set=replication.replica_set
+            context=context, router=router, claiming_writes=claiming_writes, replica_set=replication.replica_set
         )
 
     async def create(

@@ -33,12 +33,12 @@ from .validation import Validation
 PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
 
 
-async def observe_queries(plan: CommitPlan, validation: Validation | None) -> tuple[CommitPlan, PrepareAttempt]:
-    """Runs the first round of a validation, if any. Returns the plan of the next attempt, and how to prepare it.
+async def observe_queries(plan: CommitPlan, validation: Validation) -> tuple[CommitPlan, PrepareAttempt]:
+    """Runs the first round of a validation. Returns the plan of the next attempt, and how to prepare it.
 
     It comes before the locks, so that a transaction that has already lost holds up no others.
     """
-    if validation is None or plan.comparisons_fail:
+    if plan.comparisons_fail:
         return plan, prepare_attempt
     if await validation.observe():
         return plan, partial(prepare_and_confirm, validation)

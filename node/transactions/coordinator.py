@@ -1,59 +1,52 @@
-"""Runs the two-phase commit of a request that needs several partitions, on its gateway (P16).
+"""Runs the two-phase commit of a transaction over several partitions, on its gateway (P16).
 
-1. *Prepare.* Each partition but the *home* locks its keys and stores its operations, as a *part* (attempts.py).
-2. *Decide.* One command in the home applies the home's operations and stores the *decision*. This is the commit point.
-3. *Finish.* Each part is applied or aborted, frees its locks, and returns its results.
+One of these partitions is the transaction's *home*. A `CommitPlan` (plans.py) has the operations of each partition.
 
-Phases 1 and 2 are one *attempt* (`_attempt`). If it meets a lock, its parts are aborted and `_decide` makes another.
-`transact` calls `_decide`, and then `_with_results` for phase 3.
+1. *Prepare.* Each partition but the home locks its keys and stores its operations, as a *part* (attempts.py).
+2. *Decide.* One command in the home applies the home's operations and stores the *decision*, which lists the parts to
+   commit. This is the commit point.
+3. *Finish.* A further command applies each listed part, frees its locks, and returns its results.
 
-A write to one partition takes the same phases if it gives a record a new value in a unique index. Its parts then lock
-the *claims* of these values: rows in other partitions that say which keys may have a value. The last two sections of
-the class deal with such writes, and a reader can skip them at first.
+Phases 1 and 2 are one *attempt*. If it meets a lock, its parts are aborted and another attempt follows. The home
+answers an attempt with an outcome, whose *verdict* says whether it has applied the command.
 
-All that the coordinator keeps in memory only saves work. If this node fails, the leaders of the parts ask the home
-for the decision and finish them (resolver.py). See docs/internals/transactions.md.
+The usual transaction goes `transact`, `decide`, `attempt`, `finish`. Conflicts and failures follow these in the file.
+claiming_writes.py uses the same phases for writes that need values of a unique index.
+
+All that the coordinator keeps in memory only saves work. If this node fails, a *resolver* at each part's leader asks
+the home for the decision, and finishes the part (resolver.py). See docs/internals/transactions.md.
 """
 
 import asyncio
 import random
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from contextlib import ExitStack
-from itertools import chain
-from math import inf
 from typing import Any
 
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ...api.errors import InDoubt, Overloaded, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ...api.errors import InDoubt, Reason, RingholdError, Unavailable, error_for, in_doubt
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName
+from ...api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, PartName
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..replication.pending import Applied, KeysLocked
 from ..router.outcomes import raise_verdict, read_outcome
 from ..router.records import unreadable
-from ..router.router import ClaimsNeeded, Router
-from ..runtime.shared_slots import SharedSlots
+from ..router.router import Router
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ..statemachine.operations import Command, Condition
 from ..statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is_valid_decision
-from .attempts import PrepareAttempt, observe_queries
+from .attempts import PrepareAttempt, observe_queries, prepare_attempt
 from .claim_prediction import ClaimPredictor
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
-from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_failed_comparison
-from .shared_claims import SharedClaims, sharing_sets
+from .plans import CommitPlan, group_of_key, plan_failed_comparison
 from .validation import Validation
 
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
-
-SHARED_STEPS = 3
-"""Shared claims are locked, probed and decided, and get STEP_S_MAX for each. If slow nodes miss that time, each command
-runs alone, which is several times the work."""
 
 FINISH_S_MAX = 2.0
 """The time for finishes that no caller waits for. Afterwards they are left to the resolvers."""
@@ -62,22 +55,16 @@ SLEEP_S_MIN = 60.0
 """If a request is overdue by this much, its machine was suspended. The caller of a local directory was suspended too,
 and still waits for the response."""
 
-SMALL_COMMAND_CLAIMS_MAX = 4
-"""A command with more claims is *large*. It has a part in many partitions."""
-
-LARGE_COMMANDS_MAX = 4
-"""The slots for large commands on a node (P13). With more at a time, a step can take long enough to lose its locks.
-Users take turns for the slots, and the commands that share an attempt use one."""
-
 COMPARED_BYTES_MAX = 256 * KIB
 """The size of one read of the records that a transaction compares."""
 
 
 class Decided(msgspec.Struct, frozen=True):
-    """The final verdict of a request, with the command that has got it. `outcome` and `decision` are in `applied`."""
+    """The end of phase 2: the `command` that was sent to the home, and the home's final answer."""
 
     command: Command
     applied: Applied
+    """The answer as the router returns it. The next two fields are decoded from it."""
     outcome: Outcome
     decision: Decision
 
@@ -107,29 +94,31 @@ class Coordinator:
         self._rng = rng
         self._timeout_factor = timeout_factor
         self._running: dict[bytes, AttemptParts] = {}
+        """The attempts in phase 1 or 2, by their ids."""
         self._keys_in_use: dict[bytes, int] = {}
-        """How many requests in `_decide` have each key."""
-        self._large_commands = SharedSlots(LARGE_COMMANDS_MAX)
-        self._finished: dict[int, deque[bytes]] = {}
-        """By home, the attempts whose parts are all finished. The next attempt there lets it delete their decisions."""
+        """How many requests in `decide` have each key."""
+        self._unneeded_decisions: dict[int, deque[bytes]] = {}
+        """By home, the ids of attempts whose parts are all finished. The home may delete their decisions."""
 
     async def transact(
         self, plan: CommitPlan, deadline: float, validation: Validation | None = None
     ) -> tuple[Outcome, int]:
         """Run a transaction over several partitions. Returns its outcome, and the log time of its home.
 
-        It raises the errors of any mutation. A transaction that has queried across shards has a `validation`.
+        It raises the errors of any mutation. Only a transaction that has queried across shards has a `validation`,
+        which checks that these queries still have the same results.
         """
         if plan.is_read_only:
             return await self._transact_read_only(plan, deadline, validation)
-        decided = await self._decide(plan, deadline, validation)  # prepare and decide
+
+        decided = await self.decide(plan, deadline, validation)
         if decided.outcome.verdict is not Verdict.APPLIED:
-            raise_verdict(decided.applied, decided.outcome)
+            raise_verdict(decided.applied, decided.outcome)  # the home has rejected it, and nothing was applied
 
         # It is committed, so a failure must be InDoubt. After any other error, a client may send it as a new request.
         command = decided.command
         try:
-            outcome = await self._with_results(plan.home, decided.outcome, decided.decision, deadline)  # finish
+            outcome = await self.finish(plan.home, decided.outcome, decided.decision, deadline)
         except PartUnfinished as error:
             message = f"the transaction is committed, but not applied in all partitions yet: {error}"
             raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0], cause=error) from error
@@ -138,119 +127,114 @@ class Coordinator:
             raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0])
         return outcome, decided.applied.log_time_ms
 
-    async def _transact_read_only(
-        self, plan: CommitPlan, deadline: float, validation: Validation | None
-    ) -> tuple[Outcome, int]:
-        """Run a transaction that changes nothing. It is never in doubt, and can simply be repeated."""
-        while True:
-            try:
-                decided = await self._decide(plan, deadline, validation)
-                if decided.outcome.verdict is not Verdict.APPLIED:
-                    raise_verdict(decided.applied, decided.outcome)
-                outcome = await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
-            except (InDoubt, PartUnfinished) as error:
-                raise error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was read") from error
-            # Rows are missing if a response was lost, and they were too large to be kept with the outcome.
-            if outcome is not None and not any(each.row == b"" for each in outcome.results):
-                return outcome, decided.applied.log_time_ms
-
     # Phases 1 and 2: prepare and decide.
 
-    async def _decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
-        """Make attempts until the request has a final verdict. Usually the first one gets it.
-
-        The usual request has no unique values, conflicts or `validation`, so nothing before `_attempt` affects it.
-        """
-        if plan.operations_by_group:  # a transaction: guess its claims, to lock them together with its records
-            await self._predictor.predict(plan)
-        keys = set(plan.keys)
-        if not self._keys_in_use.keys().isdisjoint(keys):
-            plan.learn_conflict()  # a *conflict*: another request wants one of the keys, here one on this node
-        for key in keys:
-            self._keys_in_use[key] = self._keys_in_use.get(key, 0) + 1
+    async def decide(self, plan: CommitPlan, deadline: float, validation: Validation | None = None) -> Decided:
+        """Make attempts until the home gives a final answer. Usually the first one gets it."""
+        is_transaction = bool(plan.operations_by_group)  # and not a plain write from claiming_writes.py
+        if is_transaction:
+            await self._predictor.predict(plan)  # guess the unique values that it adds, to lock them with its keys
+        keys = self._start_using_keys(plan)
         failures = 0
         try:
             while True:
-                # After a conflict, a compared version has often changed. Then just store that it has failed.
                 if plan.conflicts and await self._has_failed_condition(plan, deadline):
-                    plan = plan_failed_comparison(plan)
-                # `prepare` is phase 1, usually `prepare_attempt`. A `validation` checks that the transaction's queries
-                # still have their results: once here, and again in the `prepare` that is returned for it.
-                plan, prepare = await observe_queries(plan, validation)
+                    plan = plan_failed_comparison(plan)  # it needs no locks, and only stores that outcome
+                prepare: PrepareAttempt = prepare_attempt
+                if validation is not None:  # check the queries now, and again once the parts are prepared
+                    plan, prepare = await observe_queries(plan, validation)
+
                 began_at = self._router.clock.now()
                 try:
-                    return await self._attempt(plan, deadline, prepare)
+                    return await self.attempt(plan, deadline, prepare)
                 except TryAgain as failure:
-                    plan.predicted_claims.clear()  # it may have failed over a claim that it does not need
+                    plan.predicted_claims.clear()  # a wrong guess of a unique value may have met the lock
                     plan.last_attempt_s = self._router.clock.now() - began_at
                     self.repeated += 1
-                    if not await self._router.retry_policy.pause(failures, deadline):
+                    has_time_left = await self._router.retry_policy.pause(failures, deadline)
+                    if not has_time_left:
                         raise failure.error from None
                     failures += 1
         finally:
-            self._stop_using(keys)
+            self._stop_using_keys(keys)
 
-    async def _attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
+    async def attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
         """Prepare the parts, and let the home decide. Only the parts that its decision lists stay prepared.
 
-        Raises TryAgain if another attempt may succeed, and otherwise RingholdError.
+        `prepare` does the work of phase 1, and is usually `prepare_attempt`. Raises TryAgain if another attempt may
+        succeed, and otherwise RingholdError.
         """
-        router, home = self._router, plan.home
-        anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
+        anchor_ms = self._router.estimated_log_time_ms(plan.home)  # the attempt is dated by the home's log time
+        if not anchor_ms:
+            anchor_ms = max(1, (await self._router.read(plan.home, (), deadline)).log_time_ms)
         topology = self._topology()
         parts = AttemptParts(
             plan=plan,
             anchor_ms=anchor_ms,
-            router=router,
+            router=self._router,
             rng=self._rng,
             deadline=deadline,
             level=topology.feature_level,
         )
         self._running[parts.attempt] = parts
-        is_prepared = False
         try:
-            # Phase 1 returns the command for the home, with the reports of all parts.
-            command = await prepare(plan, parts, topology)
-            is_prepared = True
-            assert command.step is not None
-            listed = (*command.step.decide.then.parts[:], *command.step.decide.otherwise.parts[:])
-            assert parts.has_all(listed), "a decision would commit a part that is not prepared"
-
-            # Phase 2. The command also lets the home delete earlier decisions that no part needs any more.
-            if home in self._finished:
-                command.step.finished.extend(self._finished.pop(home))
-            applied = await router.propose(home, command, deadline)
-        except (asyncio.CancelledError, InDoubt):
-            self._take_over(self._end_attempt(home, parts, may_be_decided=is_prepared))
-            raise
-        except (TryAgain, RingholdError) as error:  # no command to decide is in a log, or ever will be
-            self._abort_later(parts.names)
-            if is_prepared and isinstance(error, KeysLocked):  # the home's own keys are locked
-                plan.learn_conflict()
-                raise TryAgain(error) from error
-            raise
+            command = await self._prepare_parts(plan, parts, topology, prepare)
+            applied = await self._propose_decision(plan, parts, command, deadline)
         finally:
             del self._running[parts.attempt]
         return self._conclude_attempt(plan, parts, command, applied)
 
-    def _conclude_attempt(self, plan: CommitPlan, parts: AttemptParts, command: Command, applied: Applied) -> Decided:
-        """Read the home's answer, and abort the parts that it does not commit. Raises TryAgain unless it is final.
+    async def _prepare_parts(
+        self, plan: CommitPlan, parts: AttemptParts, topology: Topology, prepare: PrepareAttempt
+    ) -> Command:
+        """Phase 1. Returns the command for the home, which also says what the parts have found, and lists them."""
+        try:
+            command = await prepare(plan, parts, topology)
+        except (asyncio.CancelledError, InDoubt):  # interrupted, but the home has been sent no decision
+            self._take_over(self._abort_all(parts))
+            raise
+        except (TryAgain, RingholdError):  # a part has met a lock, or has failed
+            self._abort_later(parts.names)
+            raise
+        assert command.step is not None
+        listed = (*command.step.decide.then.parts[:], *command.step.decide.otherwise.parts[:])
+        assert parts.has_all(listed), "a decision would commit a part that is not prepared"
+        return command
 
-        Usually the verdict is APPLIED and the decision lists all parts, so none of the branches is taken.
-        """
+    async def _propose_decision(
+        self, plan: CommitPlan, parts: AttemptParts, command: Command, deadline: float
+    ) -> Applied:
+        """Phase 2. Sends the command to the home, and returns its answer."""
+        assert command.step is not None
+        if plan.home in self._unneeded_decisions:  # the command also deletes these, which saves a write
+            command.step.finished.extend(self._unneeded_decisions.pop(plan.home))
+        try:
+            return await self._router.propose(plan.home, command, deadline)
+        except (asyncio.CancelledError, InDoubt):  # it may be committed, so the parts must not simply be aborted
+            self._take_over(self._ask_home_and_finish(plan.home, parts))
+            raise
+        except KeysLocked as error:  # another transaction has locked one of the home's keys
+            self._abort_later(parts.names)
+            plan.learn_conflict()
+            raise TryAgain(error) from error
+        except RingholdError:  # the command is in no log, and never will be
+            self._abort_later(parts.names)
+            raise
+
+    def _conclude_attempt(self, plan: CommitPlan, parts: AttemptParts, command: Command, applied: Applied) -> Decided:
+        """Read the home's answer, and abort the parts that it does not commit. Raises TryAgain unless it is final."""
         outcome = read_outcome(applied)
-        has_lost_rows = outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details
-        if has_lost_rows:  # a resent read got a stored outcome without its rows; this verdict makes it read again
-            outcome = msgspec.structs.replace(outcome, verdict=Verdict.ATTEMPT_ENDED)
         decision = self._decision_in(outcome)
-        if unlisted := parts.names_besides({part.id for part in decision.parts[:]}):
-            # A retried request may get an earlier attempt's decision. Only its own finishes its parts in the home.
-            is_own = decision.attempt == parts.attempt
-            self._abort_later([name for name in unlisted if not (is_own and name.group == plan.home)])
-        if outcome.verdict is Verdict.NEEDS_CLAIMS:
+        self._abort_unlisted(plan.home, parts, decision)
+
+        # Three rare answers call for another attempt. `given_up` returns the TryAgain for that.
+        if outcome.verdict is Verdict.ATTEMPT_ENDED:  # it was so slow that a resolver has ended it
+            raise given_up()
+        if outcome.verdict is Verdict.NEEDS_CLAIMS:  # the next attempt must also lock these unique values
             plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
-        if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
-            raise given_up()  # a TryAgain: only this attempt is given up, not the request
+            raise given_up()
+        if outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details:
+            raise given_up()  # the command was sent twice, and the home has not kept the rows that it read
         self.decided += 1
         return Decided(command, applied, outcome, decision)
 
@@ -267,35 +251,26 @@ class Coordinator:
                 raise unreadable("the decision", ValueError("it names no partition of the cluster"))
         return decision
 
-    def _stop_using(self, keys: Iterable[bytes]) -> None:
-        for key in keys:
-            if self._keys_in_use[key] > 1:
-                self._keys_in_use[key] -= 1
-            else:
-                del self._keys_in_use[key]
-
     # Phase 3: finish.
 
-    async def with_results(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
-        """Like `_with_results`, for an outcome that was looked up in the home."""
-        return await self._with_results(home, outcome, self._decision_in(outcome), deadline)
-
-    async def _with_results(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
+    async def finish(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
         """Finish the parts of a decision, and return the home's outcome with their results added.
 
         Returns None if a partition no longer keeps its results. Raises PartUnfinished if one does not answer.
         """
+        if not decision.parts:
+            return outcome
+        # The *positions* of a part say where its operations, and so their results, stand in the transaction.
         positions_of_parts = [part.positions for part in decision.parts[:]]
-        if not any(positions_of_parts):  # no part has results, so the caller need not wait for the finishes
-            if positions_of_parts:
-                self._in_background(self._finish(home, decision, self._finish_by()))
+        if not any(positions_of_parts):  # the parts only hold locks, so the caller need not wait for them
+            self._in_background(self._send_finishes(home, decision, self.background_deadline()))
             return outcome
         was_suspended = self._router.clock.now() - deadline > SLEEP_S_MIN
-        if was_suspended:  # a retry may come too late to learn the outcome
-            deadline = self._finish_by()
-        finished = await self._finish_for_caller(home, decision, deadline)
+        if was_suspended:  # go on despite the deadline, because a retry may come too late to learn the outcome
+            deadline = self.background_deadline()
+        finished = await self.wait_for_finishes(home, decision, deadline)
 
-        partial_results = [(decision.positions, outcome.results)]
+        partial_results = [(decision.positions, outcome.results)]  # the home's own
         for positions, applied in zip(positions_of_parts, finished, strict=True):
             if not positions:
                 continue
@@ -304,31 +279,74 @@ class Coordinator:
             partial_results.append((positions, read_outcome(applied).results))
         return with_merged_results(outcome, partial_results)
 
-    async def _finish_for_caller(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+    async def finish_looked_up(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
+        """Like `finish`, for the stored outcome of an earlier request, which a client has asked for."""
+        return await self.finish(home, outcome, self._decision_in(outcome), deadline)
+
+    async def wait_for_finishes(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
         """Finish the parts, and go on in the background if the caller is cancelled or has no time left."""
         try:
-            finished = await self._finish(home, decision, deadline)
+            finished = await self._send_finishes(home, decision, deadline)
         except asyncio.CancelledError:
-            self._take_over(self._finish(home, decision, self._finish_by()))
+            self._take_over(self._send_finishes(home, decision, self.background_deadline()))
             raise
         if not are_applied(finished):
-            self._take_over(self._finish(home, decision, self._finish_by()))
+            self._take_over(self._send_finishes(home, decision, self.background_deadline()))
         return finished
 
-    async def _finish(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
-        """Bring a decision to its parts, and return their outcomes."""
+    async def _send_finishes(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
+        """Send each listed part the command that applies it. Returns the answer or the error of each."""
         assert not decision.parts or decision.fate in COMMITTING, "a decision never aborts the parts that it lists"
         finished = await run_all(self._router, finish_commands(decision.parts[:], decision.fate), deadline)
         if finished and are_applied(finished):
             self._forget(home, decision.attempt)
         return finished
 
-    # After a conflict.
+    def _forget(self, home: int, attempt: bytes) -> None:
+        """Note that all parts of an attempt are finished, so that the home may delete its decision."""
+        self._unneeded_decisions.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(attempt)
+
+    # Transactions that only read.
+
+    async def _transact_read_only(
+        self, plan: CommitPlan, deadline: float, validation: Validation | None
+    ) -> tuple[Outcome, int]:
+        """Run a transaction that changes nothing. It is never in doubt, and can simply be repeated."""
+        while True:
+            try:
+                decided = await self.decide(plan, deadline, validation)
+                if decided.outcome.verdict is not Verdict.APPLIED:
+                    raise_verdict(decided.applied, decided.outcome)
+                outcome = await self.finish(plan.home, decided.outcome, decided.decision, deadline)
+            except (InDoubt, PartUnfinished) as error:
+                raise error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was read") from error
+            # Rows are missing if a response was lost, and they were too large to be kept with the outcome.
+            if outcome is not None and not any(each.row == b"" for each in outcome.results):
+                return outcome, decided.applied.log_time_ms
+
+    # Conflicts: another request wants one of the keys. The plan counts them, to choose how later attempts take locks.
+
+    def _start_using_keys(self, plan: CommitPlan) -> set[bytes]:
+        """Count a request as a user of its keys, and return them. Another user on this node is a conflict already."""
+        keys = set(plan.keys)
+        if not self._keys_in_use.keys().isdisjoint(keys):
+            plan.learn_conflict()
+        for key in keys:
+            self._keys_in_use[key] = self._keys_in_use.get(key, 0) + 1
+        return keys
+
+    def _stop_using_keys(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            if self._keys_in_use[key] > 1:
+                self._keys_in_use[key] -= 1
+            else:
+                del self._keys_in_use[key]
 
     async def _has_failed_condition(self, plan: CommitPlan, deadline: float) -> bool:
-        """Read the records of `plan.optimistic_conditions`, and return whether one of these fails.
+        """Whether the transaction compares a record's version or existence, and that comparison now fails.
 
-        The read waits for the transaction that is changing a record, but takes no lock and holds up no others.
+        After a conflict this is likely, because the other request has written the record, and a read finds it out
+        more cheaply than an attempt. It waits for that request, but takes no lock and holds up no others.
         """
         partitions = self._topology().partitions
         # The home comes first: it has written records, which change more often than those that are only read.
@@ -354,23 +372,34 @@ class Coordinator:
         except ValueError as error:
             raise unreadable("the record", error) from error
 
-    # Cleaning up in the background.
+    # Cleaning up in the background. Whatever fails here is left to the resolvers.
 
-    async def _end_attempt(self, home: int, parts: AttemptParts, *, may_be_decided: bool) -> None:
-        """Finish the parts of an attempt that nobody continues.
+    def _abort_unlisted(self, home: int, parts: AttemptParts, decision: Decision) -> None:
+        """Abort the prepared parts that a decision does not commit. Usually it commits all."""
+        unlisted = parts.names_besides({part.id for part in decision.parts[:]})
+        is_own_decision = decision.attempt == parts.attempt  # a retried request may get that of an earlier attempt
+        if unlisted and is_own_decision:  # deciding has finished the parts in the home itself, if there are any
+            unlisted = [name for name in unlisted if name.group != home]
+        self._abort_later(unlisted)
 
-        They are aborted, unless the attempt may be decided. Then the home is asked for the *fate* of each part: to
-        commit a branch, or to abort. A part for which it does not answer is left to the resolvers.
-        """
+    def _abort_later(self, parts: Sequence[PartName]) -> None:
+        if parts:
+            self._in_background(run_all(self._router, finish_commands(parts, FATE_ABORT), self.background_deadline()))
+
+    async def _abort_all(self, parts: AttemptParts) -> None:
+        """Abort the parts of an attempt that was interrupted in phase 1."""
+        await run_all(self._router, finish_commands(parts.names, FATE_ABORT), self.background_deadline())
+
+    async def _ask_home_and_finish(self, home: int, parts: AttemptParts) -> None:
+        """End an attempt that was interrupted in phase 2. The home tells each part's *fate*: to commit or to abort."""
         names = parts.names
-        fates: Sequence[Fate | None] = [FATE_ABORT] * len(names)
-        if may_be_decided:
-            fates = await inquire(self._router, home, [(name.id, parts.anchor_ms) for name in names], self._finish_by())
+        asked = [(name.id, parts.anchor_ms) for name in names]
+        fates = await inquire(self._router, home, asked, self.background_deadline())
         commands: list[tuple[int, Command]] = []
         for name, fate in zip(names, fates, strict=True):
-            if fate is not None:
+            if fate is not None:  # the home has answered
                 commands += finish_commands([name], fate)
-        finished = await run_all(self._router, commands, self._finish_by())
+        finished = await run_all(self._router, commands, self.background_deadline())
         is_committed = any(fate in COMMITTING for fate in fates)
         if is_committed and sum(isinstance(each, Applied) for each in finished) == len(names):
             self._forget(home, parts.attempt)
@@ -379,20 +408,14 @@ class Coordinator:
         """End parts whose caller has gone. Otherwise their keys would stay locked until they are overdue."""
         self._in_background(ending)
 
-    def _forget(self, home: int, attempt: bytes) -> None:
-        """Note that all parts of an attempt are finished, so that the home may delete its decision."""
-        self._finished.setdefault(home, deque(maxlen=FORGOTTEN_MAX)).append(attempt)
-
-    def _abort_later(self, parts: Sequence[PartName]) -> None:
-        if parts:
-            self._in_background(run_all(self._router, finish_commands(parts, FATE_ABORT), self._finish_by()))
-
     def _in_background(self, finishing: Coroutine[Any, Any, object]) -> None:
         self._supervisor.spawn_request("transaction_finish", finishing, lambda: None)
 
-    def _finish_by(self) -> float:
+    def background_deadline(self) -> float:
         """The deadline of finishes whose results nobody needs."""
         return self._router.clock.now() + FINISH_S_MAX * self._timeout_factor
+
+    # Questions of the resolvers, which leave the parts of an attempt alone while it is in progress.
 
     def in_progress(self, attempts: Iterable[bytes]) -> list[bytes]:
         """The attempts among these that this node runs, and that are not stuck."""
@@ -400,119 +423,8 @@ class Coordinator:
         return [each for each in attempts if each in self._running and not self._running[each].is_stuck(step_s_max)]
 
     def serve_attempts(self, request: Request) -> Reply:
-        """Tell the resolver of another node which attempts are `in_progress`, so that it leaves their parts alone."""
+        """Tell the resolver of another node which attempts are `in_progress`."""
         return Reply(attempts=Attempts(ids=self.in_progress(request.attempts.ids)))
-
-    # Commands of one partition that need claims.
-
-    async def run_with_claims(self, needed: ClaimsNeeded) -> Applied:
-        """Run a command of one partition whose verdict was NEEDS_CLAIMS. Raises as `Router.propose`."""
-        return await self._run_in_home(plan_claims(needed), needed.proposal.deadline)
-
-    async def collect_claims(
-        self, home: int, entries: Iterable[bytes], deadline: float, *, suspects: Sequence[tuple[bytes, bytes]] = ()
-    ) -> dict[bytes, ProbedClaim]:
-        """Clean up or repair the claims of these entries, by a command without operations. Raises RingholdError.
-
-        Afterwards each claim names just those of its keys and of the `suspects` whose records have the value.
-        """
-        command = Command(self._id_for_claims(), owner=b"")
-        wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
-        plan = CommitPlan(home=home, command=command, keys=(), wanted_claims=wanted, suspects=suspects)
-        await self._run_in_home(plan, deadline)
-        return plan.probed_claims
-
-    async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
-        """Run a command whose results all come from its home, because its other parts are only claims."""
-        if len(plan.wanted_claims) <= SMALL_COMMAND_CLAIMS_MAX:
-            decided = await self._decide(plan, deadline)
-            await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
-            return decided.applied
-        await self._acquire_slot(plan.command.owner, deadline)
-        try:
-            decided = await self._decide(plan, deadline)
-            # The finishes are half of the work, so the command keeps its slot for them.
-            await self._finish_for_caller(plan.home, decided.decision, min(deadline, self._finish_by()))
-        finally:
-            self._large_commands.release(plan.command.owner)
-        return decided.applied
-
-    async def _acquire_slot(self, owner: bytes | None, deadline: float) -> None:
-        """Acquire a slot for a large command. Raises Overloaded after half of the time that is left."""
-        try:
-            # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
-            async with asyncio.timeout((deadline - self._router.clock.now()) / 2):
-                await self._large_commands.acquire(owner)
-        except TimeoutError:
-            message = "too many batches wait to claim the values of unique indexes; nothing was applied"
-            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
-
-    def _id_for_claims(self) -> bytes:
-        return b"claims/" + self._rng.randbytes(16)
-
-    # The commands of a batch, which take their claims in one shared attempt (shared_claims.py).
-
-    async def run_many_with_claims(
-        self, needed: Sequence[ClaimsNeeded], deadline: float
-    ) -> list[Applied | RingholdError]:
-        """Run the commands of one request, which may share attempts. Returns the result or the error of each."""
-        try:
-            plans = [plan_claims(each) for each in needed]
-        except RingholdError as error:
-            return [error] * len(needed)
-        sets = sharing_sets(plans, self._topology().partitions)
-        results = await asyncio.gather(*(self._run_together([plans[at] for at in each], deadline) for each in sets))
-        placed = dict(zip(chain(*sets), chain(*results), strict=True))
-        return [placed[position] for position in range(len(plans))]
-
-    async def _run_together(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
-        """Run one attempt for the claims of all commands, and beside it one for each command, all in one slot."""
-        owner, clock = plans[0].command.owner, self._router.clock
-        try:
-            if len(plans) == 1:  # nothing to share; `_run_sharing` also comes here to run a command alone
-                return [await self._run_in_home(plans[0], deadline)]
-            await self._acquire_slot(owner, deadline)
-        except RingholdError as error:
-            return [error] * len(plans)
-        # If one partition does not answer, the commands that don't need it must have time left to run alone.
-        until = clock.now() + min(SHARED_STEPS * STEP_S_MAX * self._timeout_factor, (deadline - clock.now()) / 2)
-        shared = SharedClaims(plans=plans, request_id=self._id_for_claims(), clock=clock, until=until)
-
-        async def claim() -> None:
-            await self._commit_shared(shared, deadline)
-            slot.close()  # release the slot of the `with` below early: a command that goes on alone may need one
-
-        async def run_commands() -> list[Applied | RingholdError]:
-            return await asyncio.gather(*(self._run_sharing(plan, shared, deadline) for plan in plans))
-
-        with ExitStack() as slot:
-            slot.callback(self._large_commands.release, owner)
-            _, outcomes = await asyncio.gather(claim(), run_commands())
-        return outcomes
-
-    async def _commit_shared(self, shared: SharedClaims, deadline: float) -> None:
-        """Make the one attempt of the claims. Their finishes run beside the decisions of the commands."""
-        try:
-            decided = await self._attempt(shared.plan, shared.until, shared.prepare_claims)
-        except (TryAgain, RingholdError):  # each command now runs alone, and gets the error if it concerns it
-            shared.end(is_committed=False)
-            return
-        shared.end(is_committed=decided.outcome.verdict is Verdict.APPLIED)
-        await self._finish_for_caller(shared.plan.home, decided.decision, min(deadline, self._finish_by()))
-
-    async def _run_sharing(self, plan: CommitPlan, shared: SharedClaims, deadline: float) -> Applied | RingholdError:
-        """One attempt with the shared claims, and if that fails, further ones with claims of its own."""
-        try:
-            return (await self._attempt(plan, deadline, shared.prepare_command)).applied
-        except TryAgain:
-            self.repeated += 1
-        except RingholdError as error:
-            return error
-        finally:
-            shared.stop_waiting_for(plan)
-        await shared.ended.wait()
-        plan.shared_until = -inf  # an attempt of its own loses its locks as early as any other
-        return (await self._run_together([plan], deadline))[0]  # one plan runs alone, so this does not recurse
 
 
 def with_merged_results(
@@ -529,15 +441,6 @@ def with_merged_results(
             return None
         by_position.update(zip(positions, results, strict=True))
     return msgspec.structs.replace(outcome, results=[by_position[position] for position in sorted(by_position)])
-
-
-def plan_claims(needed: ClaimsNeeded) -> CommitPlan:
-    """The plan for a command whose verdict was NEEDS_CLAIMS. Raises InDoubt if the verdict can't be read."""
-    proposal = needed.proposal
-    assert proposal.command.step is None, "a step of an attempt can't begin another attempt"
-    plan = plan_command(proposal.group, proposal.command)
-    plan.learn_claims(report_in(needed.verdict, Verdict.NEEDS_CLAIMS))
-    return plan
 
 
 def are_applied(outcomes: Iterable[Applied | RingholdError]) -> bool:

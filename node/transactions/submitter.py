@@ -1,7 +1,7 @@
-"""Passes writes of one partition, even a plain Set, to the router, and on to the coordinator if they need claims.
+"""Passes writes of one partition, even a plain Set, to the router, and on to `ClaimingWrites` if they need claims.
 
 Only a partition knows that a command would give a record a new entry in a unique index. The router reports that, and
-the coordinator uses the router for its steps, so this layer stands above both. See docs/internals/transactions.md.
+`ClaimingWrites` uses the router for its steps, so this layer stands above both. See docs/internals/transactions.md.
 """
 
 import asyncio
@@ -12,15 +12,15 @@ from ..replication.pending import Applied
 from ..router.anchors import first_attempts_ms
 from ..router.router import ClaimsNeeded, FailedAttempt, Router
 from ..statemachine.operations import Command
-from .coordinator import Coordinator
+from .claiming_writes import ClaimingWrites
 
 
 class Submitter:
     """Proposes commands with the results and errors of the router, except that it handles ClaimsNeeded itself."""
 
-    def __init__(self, *, router: Router, coordinator: Coordinator) -> None:
+    def __init__(self, *, router: Router, claiming_writes: ClaimingWrites) -> None:
         self.router = router
-        self._coordinator = coordinator
+        self._claiming_writes = claiming_writes
 
     async def submit(self, group: int, command: Command, deadline: float) -> Applied:
         try:
@@ -44,7 +44,7 @@ class Submitter:
             }
             others = {at: each for at, each in failed.items() if at not in needed}
             claimed, retried = await asyncio.gather(
-                self._coordinator.run_many_with_claims([*needed.values()], deadline),
+                self._claiming_writes.run_many_with_claims([*needed.values()], deadline),
                 asyncio.gather(*map(self._complete, others.values())),
             )
             outcomes.update(zip([*needed, *others], [*claimed, *retried], strict=True))
@@ -67,7 +67,7 @@ class Submitter:
                     self.router, proposal.group, [command.request_id], command.owner, proposal.deadline
                 )
                 command.finds_anchor = False
-            return await self._coordinator.run_with_claims(needed)
+            return await self._claiming_writes.run_with_claims(needed)
         except InDoubt:
             raise
         except RingholdError as error:

@@ -152,7 +152,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         context=context,
         replication=replication,
         router=node.gateway.router,
-        transactions=node.gateway.coordinator,
+        claiming_writes=node.gateway.claiming_writes,
         quotas=cast("Any", Unused()),
     )
     backends = Backends(

@@ -234,13 +234,13 @@ async def test_a_call_waits_for_the_lock_of_a_transaction_and_tests_what_that_ha
     async with cluster() as made:
         node = await with_jobs(made)
         coordinator, go_on = made.node(1).gateway.coordinator, asyncio.Event()
-        finish = coordinator._finish
+        finish = coordinator._send_finishes
 
         async def finish_late(*arguments):
             await go_on.wait()
             return await finish(*arguments)
 
-        coordinator._finish = finish_late
+        coordinator._send_finishes = finish_late
         keys = [made.key_of(each) for each in range(2)]
         await store(node, {keys[1]: -1})
         sets = [{"set": {"key": key, "value": b'{"a": -1, "n": 7}'}} for key in keys]

@@ -49,7 +49,7 @@ def indexes_at_level_1(router: Any) -> IndexService:
     context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
     unused: Any = Unused()
-    return IndexService(context=context, replication=replication, router=router, transactions=unused, quotas=unused)
+    return IndexService(context=context, replication=replication, router=router, claiming_writes=unused, quotas=unused)
 
 
 class RestNode:

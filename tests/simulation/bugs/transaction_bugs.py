@@ -25,13 +25,13 @@ def decision_forgotten_too_early() -> Iterator[None]:
     """A gateway lets the home delete a decision whose parts have not answered."""
 
     def make(original: Any) -> Any:
-        def with_results(coordinator: Any, home: int, outcome: Any, decision: Any, deadline: float) -> Any:
+        def finish(coordinator: Any, home: int, outcome: Any, decision: Any, deadline: float) -> Any:
             coordinator._forget(home, decision.attempt)
             return original(coordinator, home, outcome, decision, deadline)
 
-        return with_results
+        return finish
 
-    with patched(seams.COORDINATOR_WITH_RESULTS, make):
+    with patched(seams.COORDINATOR_FINISH, make):
         yield
 
 
@@ -140,16 +140,16 @@ def answer_before_the_finishes() -> Iterator[None]:
     """A gateway answers at the commit point if the home has an increment, and makes up the other results."""
 
     def make(original: Any) -> Any:
-        async def with_results(coordinator: Any, home: int, outcome: Any, decision: Any, deadline: float) -> Any:
+        async def finish(coordinator: Any, home: int, outcome: Any, decision: Any, deadline: float) -> Any:
             if not outcome.results or not outcome.results[0].number:
                 return await original(coordinator, home, outcome, decision, deadline)
-            coordinator._in_background(coordinator._finish(home, decision, deadline))
+            coordinator._in_background(coordinator._send_finishes(home, decision, deadline))
             missing = sum(len(part.positions) for part in decision.parts)
             return msgspec.structs.replace(outcome, results=[*outcome.results, *outcome.results[:1] * missing])
 
-        return with_results
+        return finish
 
-    with patched(seams.COORDINATOR_WITH_RESULTS, make):
+    with patched(seams.COORDINATOR_FINISH, make):
         yield
 
 

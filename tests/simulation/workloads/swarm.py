@@ -31,7 +31,7 @@ from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, table_walk
 from ringhold.node.snapshots import live_transfer as live_copy
 from ringhold.node.statemachine import journals, parts, patch_results
-from ringhold.node.transactions import claims, coordinator, resolver, shared_claims
+from ringhold.node.transactions import claiming_writes, claims, coordinator, resolver, shared_claims
 
 from ..world import machines, seams
 from ..world.patches import Replace, patched
@@ -226,16 +226,16 @@ LIMITS: Mapping[str, Limit] = {
             *constants("PREPARED_PARTS_MAX", 12, parts),
             *constants("CLAIMS_PER_PART_MAX", 2, claims),
             *constants("PROBES_PER_PART_MAX", 1, claims),
-            *constants("SMALL_COMMAND_CLAIMS_MAX", 1, coordinator),
+            *constants("SMALL_COMMAND_CLAIMS_MAX", 1, claiming_writes),
             *constants("SAVED_STEPS_MIN", -1_000, shared_claims),
-            *constants("LARGE_COMMANDS_MAX", 1, coordinator),
+            *constants("LARGE_COMMANDS_MAX", 1, claiming_writes),
             *constants("WAITING_KEYS_MAX", 6, lock_queues),
         ],
     ),
     "waits": Limit(
         0.25,
         [
-            *constants("STEP_S_MAX", 0.2, coordinator),
+            *constants("STEP_S_MAX", 0.2, coordinator, claiming_writes),
             *constants("PART_OVERDUE_MS", 100, resolver),
             *constants("DECISION_OVERDUE_MS", 300, resolver),
         ],

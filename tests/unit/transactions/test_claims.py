@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine.operations import parse_command
 from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ringhold.node.transactions import attempts
-from ringhold.node.transactions.coordinator import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
+from ringhold.node.transactions.claiming_writes import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
 
@@ -232,8 +232,8 @@ async def test_batches_with_many_claims_take_turns() -> None:
         request = kv_pb2.BatchRequest(operations=[{"set": record(key, str(at))} for at, key in enumerate(keys)])
         async with AsyncExitStack() as turns:
             for _ in range(LARGE_COMMANDS_MAX):
-                await gateway.coordinator._large_commands.acquire(b"other")
-                turns.callback(gateway.coordinator._large_commands.release, b"other")
+                await gateway.claiming_writes._large_commands.acquire(b"other")
+                turns.callback(gateway.claiming_writes._large_commands.release, b"other")
             await put(cluster, cluster.key_in(1), "single")
             refused = await gateway.batch(request, cluster.deadline)
         assert {each.error.reason for each in refused.results} == {"OVERLOADED"}
@@ -279,7 +279,7 @@ async def test_only_void_claims_are_collected() -> None:
             node, group = cluster.nodes[cluster.topology.targets[partition][0]], group_of_partition(partition)
             if rows := node.engine.scan(*kind_range(Kind.CLAIM, group), limit=100):
                 entries = [key[PREFIX_BYTES:] for key, _ in rows]
-                await node.gateway.coordinator.collect_claims(group, entries, cluster.deadline)
+                await node.gateway.claiming_writes.collect_claims(group, entries, cluster.deadline)
         assert sum(state.claims for state in states(cluster)) == 1
         with pytest.raises(DuplicateValue):
             await put(cluster, b"other", "0")

@@ -175,14 +175,14 @@ async def test_a_gateway_that_slept_after_the_decision_returns_the_results(monke
     """The caller of a local directory has slept too, and is still waiting."""
     async with small_cluster() as cluster:
         one, other = await accounts(cluster)
-        decide = Coordinator._decide
+        decide = Coordinator.decide
 
         async def decide_and_sleep(*arguments: Any) -> Any:
             decided = await decide(*arguments)
             await cluster.clock.sleep(SLEEP_S_MIN + 3)
             return decided
 
-        monkeypatch.setattr(Coordinator, "_decide", decide_and_sleep)
+        monkeypatch.setattr(Coordinator, "decide", decide_and_sleep)
         response = await transact(cluster, within_s=2, **transfer(one, other))
         assert [each.increment.number for each in response.results] == [9, 11]
 
