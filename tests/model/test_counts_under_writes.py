@@ -11,7 +11,7 @@ from model.test_collections_under_writes import between_requests
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Set
-from ringhold.node.query.leader.local_query import KEPT_S_MAX, KeptViews
+from ringhold.node.query.leader.kept_views import KEPT_S_MAX, KeptViews
 from ringhold.node.reading.continued_counts import CountByKey
 
 pytestmark = pytest.mark.long

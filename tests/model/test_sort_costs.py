@@ -18,7 +18,7 @@ pytestmark = pytest.mark.long
 
 def observe_sorts(monkeypatch, durations_s):
     """The sorts of the leaders take these times, and any further one fails. Returns a list of those that have ended."""
-    query, left, ended = LocalQueries._query, list(durations_s), []
+    query, left, ended = LocalQueries._read_view, list(durations_s), []
 
     async def slowly(queries, view, viewed, spec, until):
         answer = await query(queries, view, viewed, spec, until)
@@ -27,7 +27,7 @@ def observe_sorts(monkeypatch, durations_s):
             ended.append(spec)
         return answer
 
-    monkeypatch.setattr(LocalQueries, "_query", slowly)
+    monkeypatch.setattr(LocalQueries, "_read_view", slowly)
     return ended
 
 

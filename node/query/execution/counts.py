@@ -39,7 +39,7 @@ from ...router.records import incomplete_error
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
-from ..leader.local_query import max_behind_ms
+from ..leader.readable_groups import max_behind_ms
 from .pipeline_types import QueryContext, QueryResult, QuerySelection
 from .scatter_gather import GatheredPage, ScatterGather
 from .subtotals import Progress, next_subtotals

@@ -24,7 +24,7 @@ from ....ring.feature_levels import SHARES_LEVEL
 from ....ring.topology import Topology, partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
-from ..leader.local_query import without
+from ..leader.readable_groups import without
 from ..planning.plans import PageRequest
 from .counts import must_be_continued
 from .pipeline_types import QueryContext, QueryResult

@@ -29,7 +29,7 @@ from ...runtime.slices import with_pauses
 from ...statemachine.query_spec import QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after
 from ...transactions.local_claims import LocalClaims
-from ..leader.local_query import max_behind_ms
+from ..leader.readable_groups import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .key_walk import KeyWalk, WalkPosition

@@ -46,7 +46,7 @@ from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, Bounds, bounds_from
-from ..leader.local_query import INDEX_HAS_GAPS
+from ..leader.refinements import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
 from ..planning.index_choice import NO_ORDER, Order, own_path, parse_order

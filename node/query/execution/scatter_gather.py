@@ -28,7 +28,8 @@ from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice
 from ...statemachine.query_spec import QuerySpec
-from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer
+from ..leader.readable_groups import max_behind_ms
 from ..planning.plans import Reading
 from ..wire import decode_answer, encode_query
 

@@ -22,7 +22,7 @@ from ringhold.node.gateway import leader_service as service
 from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.peers import links
 from ringhold.node.query.execution import counts
-from ringhold.node.query.leader import local_query, sorting
+from ringhold.node.query.leader import kept_views, local_query, sorting
 from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
@@ -267,7 +267,7 @@ LIMITS: Mapping[str, Limit] = {
         0.4, constants("SORTED_ENTRIES_MAX", 4, continued_counts), {"page_counted_max": 2, "page_examined_max": 2}
     ),
     "sorted_chunks": Limit(0.6, constants("CHUNK_MATCHES_MAX", 2, sorting)),
-    "kept_views": Limit(0.4, [*constants("KEPT_VIEWS_MAX", 0, local_query), *constants("BEGINNINGS_MAX", 1, counts)]),
+    "kept_views": Limit(0.4, [*constants("KEPT_VIEWS_MAX", 0, kept_views), *constants("BEGINNINGS_MAX", 1, counts)]),
     "filter_work": Limit(
         0.5,
         [

@@ -91,7 +91,7 @@ async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, m
     """Node "a" reads for one query every 20 ms, and gets twice as many."""
     async with small_cluster() as cluster:
         queries, processor = cluster.nodes["a"].local_queries, asyncio.Lock()
-        read = queries._query
+        read = queries._read_view
 
         async def slow_read(*arguments: object) -> local_query.NodeAnswer:
             async with processor:
@@ -102,7 +102,7 @@ async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, m
             request = kv_pb2.GetByIndexRequest(index="i", prefix=b"v")  # equalities would be joined
             await cluster.nodes[gateway].gateway.get_by_index(request, cluster.deadline)
 
-        monkeypatch.setattr(queries, "_query", slow_read)
+        monkeypatch.setattr(queries, "_read_view", slow_read)
         begin = now()
         results = await open_loop(query, 100, 8)
     steady = [each for each in results if each.started_at > begin + 5]

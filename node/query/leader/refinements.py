@@ -1,0 +1,77 @@
+"""Refines a gateway's plan with what only the leader knows: which kinds of records its indexes have had.
+
+A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a count if it has had
+no nested arrays. The matches stay the same (P19). See docs/internals/query-execution.md.
+"""
+
+from msgspec.structs import replace
+
+from ....api._internal.indexes.sort_orders import GAP_CAUSES
+from ....api.errors import InvalidRequest, Reason
+from ...runtime.slices import with_pauses
+from ...statemachine.query_spec import QuerySpec
+from ..planning.field_bounds import WHOLE_RECORD
+from ..planning.index_choice import excludes_null
+from .narrowing import narrowed
+from .readable_groups import ViewedGroups
+
+INDEX_HAS_GAPS = "the index may lack records that match $ne: null"
+"""Gateways recognize the refusal by these words, with which leaders of release 0.6.0 begin it too."""
+
+
+def may_be_refined(spec: QuerySpec) -> bool:
+    """Whether `refined` could change or refuse the query. A plain lookup skips it."""
+    depends_on_gaps = spec.result.sorting is not None or spec.test.needs_gapless_index
+    return depends_on_gaps or spec.result.count_only or _allows_for_arrays(spec)
+
+
+async def refined(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Return the query to run in these groups. Its `source` is another object only if the ranges were narrowed.
+
+    Raises InvalidRequest as `checked_for_gaps` does.
+    """
+    if _allows_for_arrays(spec):
+        spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
+    spec = checked_for_gaps(spec, viewed)
+    return covered_count(spec, viewed)
+
+
+def _allows_for_arrays(spec: QuerySpec) -> bool:
+    """Whether the plan skips a record's further entries (`once`), or filters the entries of several index values."""
+    return spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None)
+
+
+def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Check whether the index has an entry for every match of the query.
+
+    A *gap* is a record that matches `$ne: null` but has no index entry, such as one with NaN. If no group has gaps and
+    the filter excludes null in the first sort field, the returned query lets an indexed sort skip its scan for
+    unindexed records. Raises InvalidRequest if the plan needs an index without gaps and a group may have one.
+    """
+    sorting = spec.result.sorting
+    if sorting is None and not spec.test.needs_gapless_index:
+        return spec
+    index_id = spec.source.declared.get(spec.source.index)
+    is_gapless = all(ids is not None and index_id in ids for ids in viewed.gapless)
+    if spec.test.needs_gapless_index and not is_gapless:
+        raise InvalidRequest(Reason.INDEX_NEEDED, f"{INDEX_HAS_GAPS}: {GAP_CAUSES}. Otherwise pass allow_scan")
+    if not is_gapless or sorting is None or sorting.index is None or spec.test.filter is None:
+        return spec
+    has_all_matches = excludes_null(sorting.fields[0], WHOLE_RECORD.within(spec.test.filter.root))
+    return spec.with_result(sorting=replace(sorting, index=replace(sorting.index, has_all_matches=has_all_matches)))
+
+
+def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
+    """Let a count skip the records if its filter is *covered*: each selected index entry proves a match.
+
+    An entry from a nested array proves nothing, so the filter is dropped only if no group has had one. A count that
+    must still read records gets a smaller page. Any other query is returned unchanged.
+    """
+    if not (spec.test.is_covered and spec.result.count_only):
+        return spec
+    index_id = spec.source.declared.get(spec.source.index)
+    if all(ids is not None and index_id not in ids for ids in viewed.nested):
+        spec = spec.with_test(filter=None, entries=None)
+    if spec.test.filter is None and not spec.test.where:
+        return spec
+    return spec.with_limits(matches_max=max(1, min(spec.limits.matches_max, spec.limits.examined_max)))
