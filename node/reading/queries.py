@@ -2,12 +2,10 @@
 
 A *pair* is an index value with a record's key, or in a scan only the key. Each group (a partition) stores its pairs in
 order, as the last part of *stored keys* that begin with the group and the index. A page has the first pairs of all
-groups together, so this module merges. A page of 100 matches from 64 groups needs only two matches of most groups.
-The merge therefore goes in *rounds* (`_first_pairs`): it scans a small *chunk* of each group, keeps the first pairs of
-all, and scans on only in the groups that may have earlier ones. Then it reads the records of the page, if the query
-wants them. All of that happens in one *view*, a snapshot of the engine.
+groups together. This module finds them by scanning a small *chunk* of each group, and merging the chunks. Then it reads
+the *rows* that hold their records, if the query wants them. Everything is read in one *view*, a snapshot of the engine.
 
-A query may skip pairs: those of keys that the user may not read, of records that fail a `where` condition on their
+A query may *skip* pairs: those of keys that the user may not read, of records that fail a `where` condition on their
 other index entries, and of expired records. A page that has skipped too much ends early, and `read_until` is then the
 pair up to which it is complete. Filters on values are in filtered_queries.py, and counts in pair_counts.py.
 
@@ -60,8 +58,8 @@ LOOKUP_WORK = 1024
 """The work of starting a scan, of each key in it, and of reading a row by its key."""
 
 PROJECTED_ROW_WORK = 128
-
 ADJACENT_ROW_WORK = LOOKUP_WORK // 2
+"""The work of cutting a row down to some fields, and of reading a row that follows the previous one."""
 
 HELD_BYTES_MAX = 64 * 1024
 """The size of the rows that wait to be tested. Each query keeps them in memory while it pauses (P12)."""
@@ -149,7 +147,7 @@ def query_in_slices(
     if needs_merge:
         found = yield from _first_matches(view, groups, spec, times)
     else:
-        found = yield from _first_records(view, groups[0], spec, times)
+        found = yield from _scan_one_group(view, groups[0], spec, times)
     if spec.result.fields and spec.result.with_records:
         return found._replace(matches=(yield from projected(found.matches, spec.result.fields)))
     return found
@@ -180,11 +178,9 @@ def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, tim
         if rows_read_ahead:
             some = [(key, rows_read_ahead[key]) for key, _ in pairs]
         else:
-            # The usual path: `_matches` looks up the rows by key. `announce` is set only while the disk is slow, and
-            # lets the caller prefetch them.
-            if spec.announce is not None and spec.result.with_records:
+            if spec.announce is not None and spec.result.with_records:  # the disk is slow, so the caller prefetches
                 yield from spec.announce(row_keys_of(pairs, spec))
-            some = _matches(view, pairs, spec, times, spec.limits.bytes_max - size)
+            some = _look_up_matches(view, pairs, spec, times, spec.limits.bytes_max - size)
         matches += some
         size += response_bytes(some)
         if size > spec.limits.bytes_max:
@@ -194,109 +190,255 @@ def _first_matches(view: EngineView, groups: Sequence[int], spec: QuerySpec, tim
     return NodeMatches(matches, has_more, found.examined, b"" if has_more else found.read_until)
 
 
-def _first_pairs(  # noqa: C901, PLR0912, PLR0915 - a further generator would cost each query
+def _first_pairs(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, effort: PageEffort
 ) -> Sliced[FoundPairs]:
     """Return the first pairs of one range in all groups, in order: a page, and one more to show that there are more.
 
-    Each round scans one chunk of each unfinished group, and keeps the first pairs of all that were found so far. A
-    group is finished at the end of its range, or once its scan has passed the last pair of a full page.
-
-    The usual lookup returns before the first round. In a round, the stored keys of a chunk go through these stages:
-
-    * `scanned`: all that the engine has returned.
-    * `allowed`: those whose record's key has a prefix that the user may read, and the query's hash tag.
-    * `tested`: those of them whose records were checked, which is all unless the page has read too many bytes.
-    * `matching`: those of them whose records meet `where` and have not expired.
-
-    Without key prefixes, a hash tag, `where` and TTLs, the four are the same list, and only the merge remains.
+    The usual lookup has few matches and skips none, so one chunk reads each group to its end, and the pairs only have
+    to be sorted. Any other query needs a `ChunkMerge`.
     """
     matches_max, descending = spec.limits.matches_max, spec.source.descending
     per_group = -(-matches_max // max(1, len(groups)))  # divides, rounding up
     chunk = min(matches_max + 1, per_group + CHUNK_SPARE)
     ranges = spec.source.stored_ranges(groups)
-    pair_at = spec.source.pair_offset()
-    seeks_max = per_slice(SEEK_WORK)
 
-    # The usual lookup has few matches and skips none, so one scan reads each group to its end.
-    first_scans: Sequence[list[bytes]] = ()
-    if len(groups) < seeks_max and _takes_each_pair(spec, times):
-        first_scans = view.scan_keys(ranges, limit=chunk, reverse=descending)
-        if max(map(len, first_scans), default=0) < chunk:
-            pairs = [(key[pair_at:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
+    scans: Sequence[list[bytes]] = ()
+    seeks_fit_one_slice = len(groups) < per_slice(SEEK_WORK)
+    if seeks_fit_one_slice and _takes_each_pair(spec, times):
+        scans = view.scan_keys(ranges, limit=chunk, reverse=descending)
+        has_read_all = max(map(len, scans), default=0) < chunk
+        if has_read_all:
+            pair_at = spec.source.pair_offset()
+            pairs = [(key[pair_at:], group) for group, keys in zip(groups, scans, strict=True) for key in keys]
             pairs.sort(key=_pair_of, reverse=descending)
-            return FoundPairs(pairs[: matches_max + 1], len(pairs))
+            return FoundPairs(pairs[: matches_max + 1], examined=len(pairs))
 
-    tests_keys = bool(spec.test.key_prefixes or spec.test.hash_tag)
-    unfinished = dict(zip(groups, ranges, strict=True))  # the range that is left in each group
-    found: list[GroupPair] = []
-    examined = skipped_by_key = 0
-    is_first_round = True
-    while unfinished:
-        # 1. Scan a chunk of each group, as many groups at a time as fit a slice, and merge the matches into `found`.
-        stopped_at: dict[int, bytes] = {}  # the last stored key that was read, in the groups that may have more
-        for some in _portions(list(unfinished), seeks_max):
-            scans = first_scans or view.scan_keys([unfinished[each] for each in some], limit=chunk, reverse=descending)
-            first_scans = ()  # they serve only the first round
-            for group, scanned in compress(zip(some, scans, strict=True), scans):  # leaves out the empty scans
-                examined += len(scanned)
-                allowed = selected_by_key(scanned, pair_at, spec) if tests_keys else scanned
-                skipped_by_key += len(scanned) - len(allowed)
-                tested = matching = allowed
-                tests_records = spec.test.where or group in times  # `times` lists the groups that have TTLs
-                if tests_records:
-                    tested, matching, size = yield from matching_entries(
-                        view, spec, times, group, allowed, effort.tested_bytes
-                    )
-                    effort.tested_bytes += size
-                    if _has_expired_rows(group, times):
-                        effort.expired += len(tested) - len(matching)
-                found += [(key[pair_at:], group) for key in matching]
-                if len(tested) < len(allowed):  # the page may test no more bytes
-                    stopped_at[group] = tested[-1]
-                elif len(scanned) == chunk:
-                    stopped_at[group] = scanned[-1]
-            found.sort(key=_pair_of, reverse=descending)
-            del found[matches_max + 1 :]
-            # Offer a pause if these seeks have filled a slice, or if keys are being skipped, which can go on for many
-            # rounds. Otherwise the size of the page bounds the work, and `matching_entries` yields its own.
-            if len(some) == seeks_max or skipped_by_key:
-                yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
+    ranges_by_group = dict(zip(groups, ranges, strict=True))
+    merge = ChunkMerge(view=view, spec=spec, times=times, effort=effort, ranges=ranges_by_group, chunk=chunk)
+    return (yield from merge.run(first_scans=scans))
 
-        # 2. Go on in the groups whose next pairs could still belong to the page.
-        has_room = len(found) <= matches_max
-        unfinished = {
-            group: range_after(unfinished[group], key, spec)
-            for group, key in stopped_at.items()
-            if has_room or _precedes(key[pair_at:], found[-1][0], spec)
+
+class ChunkMerge:
+    """Merges the pairs of many groups in *rounds*, without reading a whole page from each.
+
+    A page of 100 matches from 64 groups needs only two matches of most groups. Each round therefore scans one chunk of
+    each unfinished group, and keeps the first pairs of all that were found so far. A group is finished at the end of
+    its range, or once its scan has passed the last pair of a full page.
+    """
+
+    def __init__(
+        self,
+        *,
+        view: EngineView,
+        spec: QuerySpec,
+        times: ReadTimes,
+        effort: PageEffort,
+        ranges: dict[int, KeyRange],
+        chunk: int,
+    ) -> None:
+        self._view = view
+        self._spec = spec
+        self._times = times
+        self._effort = effort
+        self._pair_at = spec.source.pair_offset()  # where the pair begins in a stored key
+        self._seeks_per_slice = per_slice(SEEK_WORK)
+        self._may_skip = _tests_pairs(spec)
+
+        self._chunk = chunk  # how many stored keys this round scans in each group
+        self._unfinished = ranges  # the range that is left in each unfinished group
+        self._stopped_at: dict[int, bytes] = {}  # the last stored key of this round, in groups that may have more
+        self._found: list[GroupPair] = []  # the first matches so far, in order
+        self._examined = 0
+        self._skipped_by_key = 0
+
+    def run(self, first_scans: Sequence[list[bytes]]) -> Sliced[FoundPairs]:
+        """Merge until the page is known. `first_scans` has the first chunk of each group, if the caller has read it."""
+        spec = self._spec
+        is_first_round = True
+        while self._unfinished:
+            if is_first_round and first_scans:
+                yield from self._add_chunks(list(self._unfinished), first_scans)
+            else:
+                for groups in _portions(list(self._unfinished), self._seeks_per_slice):
+                    ranges = [self._unfinished[group] for group in groups]
+                    scans = self._view.scan_keys(ranges, limit=self._chunk, reverse=spec.source.descending)
+                    yield from self._add_chunks(groups, scans)
+
+            self._unfinished = self._ranges_left()
+            has_examined_enough = self._may_skip and self._examined >= spec.limits.examined_max
+            if self._unfinished and (self._effort.is_enough() or has_examined_enough):
+                return self._ended_early()
+
+            self._chunk = self._next_chunk(is_first_round)
+            self._stopped_at = {}
+            is_first_round = False
+        return FoundPairs(self._found, self._examined)
+
+    def _add_chunks(self, groups: Sequence[int], scans: Sequence[list[bytes]]) -> Sliced[None]:
+        """Merge the matches among the scanned keys of some groups into `_found`."""
+        found, pair_at = self._found, self._pair_at
+        for group, scanned in compress(zip(groups, scans, strict=True), scans):  # leaves out the empty scans
+            self._examined += len(scanned)
+            if len(scanned) == self._chunk:
+                self._stopped_at[group] = scanned[-1]
+            matching = scanned
+            if self._may_skip or group in self._times:  # `_times` lists the groups that have TTLs
+                matching = yield from self._without_skipped(group, scanned)
+            found += [(key[pair_at:], group) for key in matching]
+        found.sort(key=_pair_of, reverse=self._spec.source.descending)
+        del found[self._spec.limits.matches_max + 1 :]
+
+        # Offer a pause if these seeks have filled a slice, or if keys are being skipped, which can go on for many
+        # rounds. Otherwise the size of the page bounds the work, and `matching_entries` yields its own.
+        if len(groups) == self._seeks_per_slice or self._skipped_by_key:
+            yield len(groups) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
+
+    def _ranges_left(self) -> dict[int, KeyRange]:
+        """The rest of the range in each group whose next pairs could still belong to the page."""
+        spec, found = self._spec, self._found
+        has_room = len(found) <= spec.limits.matches_max
+        return {
+            group: range_after(self._unfinished[group], key, spec)
+            for group, key in self._stopped_at.items()
+            if has_room or _precedes(key[self._pair_at :], found[-1][0], spec)
         }
 
-        # 3. Rare: a page that has skipped too much ends early.
-        has_examined_enough = examined >= spec.limits.examined_max and _tests_pairs(spec)
-        if unfinished and (effort.is_enough() or has_examined_enough):
-            return _ended_early(found, [stopped_at[group][pair_at:] for group in unfinished], examined, spec)
-
-        # 4. Choose the size of the next chunk. This is only tuning: any size finds the same matches.
-        skips_pairs = spec.test.where or effort.expired or skipped_by_key
+    def _next_chunk(self, is_first_round: bool) -> int:
+        """The size of the next round's chunks. This is only tuning: any size finds the same matches."""
+        skips_pairs = self._spec.test.where or self._effort.expired or self._skipped_by_key
         if skips_pairs:  # the matches may be far apart
-            chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
-        elif is_first_round and chunk >= LARGE_CHUNK:  # the first round has nearly filled the page
-            chunk //= 3
-        else:
-            chunk = min(2 * chunk, matches_max + 1)
-        is_first_round = False
-    return FoundPairs(found, examined)
+            return min(2 * self._chunk, 2 * per_slice(LOOKUP_WORK))
+        if is_first_round and self._chunk >= LARGE_CHUNK:  # the first round has nearly filled the page
+            return self._chunk // 3
+        return min(2 * self._chunk, self._spec.limits.matches_max + 1)
+
+    # Only for queries that skip pairs.
+
+    def _without_skipped(self, group: int, scanned: list[bytes]) -> Sliced[list[bytes]]:
+        """Return the stored keys that match. The records' keys are tested first, and then the records themselves."""
+        spec, times, effort = self._spec, self._times, self._effort
+        tests_keys = spec.test.key_prefixes or spec.test.hash_tag
+        allowed = selected_by_key(scanned, self._pair_at, spec) if tests_keys else scanned
+        self._skipped_by_key += len(scanned) - len(allowed)
+
+        has_expired_rows = _has_expired_rows(group, times)
+        if not spec.test.where and not has_expired_rows:
+            return allowed
+        tested, matching, size = yield from matching_entries(
+            self._view, spec, times, group, allowed, effort.tested_bytes
+        )
+        effort.tested_bytes += size
+        if has_expired_rows:
+            effort.expired += len(tested) - len(matching)
+        if len(tested) < len(allowed):  # the page may test no more bytes, so the group stops within its chunk
+            self._stopped_at[group] = tested[-1]
+        return matching
+
+    def _ended_early(self) -> FoundPairs:
+        """Cut the page at the earliest pair at which an unfinished group has stopped. Up to there it is complete."""
+        spec = self._spec
+        last_pairs = [self._stopped_at[group][self._pair_at :] for group in self._unfinished]
+        read_until = max(last_pairs) if spec.source.descending else min(last_pairs)
+        complete = [each for each in self._found if not _precedes(read_until, each[0], spec)]
+        return FoundPairs(complete, self._examined, read_until)
 
 
-def _ended_early(found: list[GroupPair], last_pairs: list[bytes], examined: int, spec: QuerySpec) -> FoundPairs:
-    """Cut a page at the earliest of the pairs at which unfinished groups have stopped. Up to there it is complete."""
-    read_until = max(last_pairs) if spec.source.descending else min(last_pairs)
-    return FoundPairs([each for each in found if not _precedes(read_until, each[0], spec)], examined, read_until)
+def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
+    if len(groups) <= count:
+        return (groups,)
+    return [groups[start : start + count] for start in range(0, len(groups), count)]
 
 
-def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
-    """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
-    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, PageEffort())
+def range_after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:
+    """The rest of a range after a scan that ended with `key`."""
+    start, end = bounds
+    return (start, key) if spec.source.descending else (key + b"\x00", end)
+
+
+def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
+    return pair > other if spec.source.descending else pair < other
+
+
+# From pairs to their rows.
+
+
+def _look_up_matches(
+    view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
+) -> list[Match]:
+    """Turn pairs into matches, with their rows if the query wants records. Stops soon after `bytes_max`."""
+    if spec.source.index:
+        for pair, group in found:
+            if pair.find(END) < 0:
+                raise RowsDamaged(group, "an index entry can't be read: its value has no end")
+    if not spec.result.with_records:
+        return [(pair, b"") for pair, _ in found]
+    keys = row_keys_of(found, spec)
+    stored: list[bytes | None] = []
+    for start in range(0, len(keys), ROWS_PER_READ):
+        stored += (some := view.get_many(keys[start : start + ROWS_PER_READ]))
+        bytes_max -= sum(map(len, filter(None, some))) - HEADER_BYTES * len(some)
+        if bytes_max < 0:
+            break
+    if not times:  # no record has a TTL
+        return [(pair, verified_row(group, row)) for (pair, group), row in zip(found, stored, strict=False)]
+    read = zip(found, keys, stored, strict=False)
+    return [(pair, _row_of(key[PREFIX_BYTES:], group, row, times)) for (pair, group), key, row in read]
+
+
+def row_keys_of(pairs: Sequence[GroupPair], spec: QuerySpec) -> list[bytes]:
+    """The stored keys of the rows that hold the records of these pairs."""
+    return [row_key(group, pair.partition(END)[2] if spec.source.index else pair) for pair, group in pairs]
+
+
+def verified_row(group: int, stored: bytes | None) -> bytes:
+    """The payload of a row that must exist. Raises RowsDamaged."""
+    if stored is None:
+        raise RowsDamaged(group, "a match has no row")
+    try:
+        return verify_checksum(stored)
+    except Damaged as error:
+        raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
+
+
+def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
+    """The verified row of a record that has not expired, as a reader sees it at the time of the view."""
+    row = verified_row(group, stored)
+    read = times[group].as_read(key, row) if group in times else row
+    if read is None:
+        raise RowsDamaged(group, "an expired record has no expiry entry")
+    return read
+
+
+def _rows_of(keys: Sequence[bytes], group: int, stored: Sequence[bytes], times: ReadTimes) -> list[bytes]:
+    if group not in times:
+        with suppress(Damaged):  # `_row_of` reports it, with its group
+            return verify_checksums(stored)
+    return [_row_of(key, group, row, times) for key, row in zip(keys, stored, strict=True)]
+
+
+def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
+    """Cut the records of matches down to the given fields."""
+    chosen = chosen_by(fields)
+    cut: list[Match] = []
+    work = 0
+    for pair, row in matches:
+        steps = project_row(row, chosen)
+        work += PROJECTED_ROW_WORK
+        try:
+            while True:  # as `Cost.counting`, but a further generator would cost each row
+                work += (step := next(steps))
+                if step is NEEDS_MEMORY:
+                    yield NEEDS_MEMORY
+                elif work >= 2 * WORK_PER_STEP:
+                    yield work // 2  # a row is counted when it is checked, and again when it is parsed
+                    work = 0
+        except StopIteration as end:
+            cut.append((pair, end.value))
+    return cut
+
+
+# Queries with several ranges, such as a list of values.
 
 
 def _first_pairs_of_ranges(
@@ -334,18 +476,6 @@ def _first_pairs_of_ranges(
     return FoundPairs(found, examined)
 
 
-def _tests_pairs(spec: QuerySpec) -> bool:
-    """Whether the query may skip pairs in its ranges, because of their keys or their records' other entries."""
-    return bool(spec.test.where or spec.test.key_prefixes or spec.test.hash_tag)
-
-
-def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
-    """Whether every pair in the ranges is a match: the query tests nothing, and no group has expired records."""
-    if _tests_pairs(spec):
-        return False
-    return not times or not any(each.has_expired_rows for each in times.values())
-
-
 def _pairs_of_sparse_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec
 ) -> Sliced[tuple[list[GroupPair], list[Bounds]]]:
@@ -368,6 +498,19 @@ def _pairs_of_sparse_ranges(
     return found, unread
 
 
+def range_work(groups: Sequence[int], pairs: int) -> int:
+    """The work of reading one of several ranges. Setting it up takes as long as a few seeks."""
+    return (len(groups) + 4) * SEEK_WORK + pairs * PAIR_WORK
+
+
+def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
+    """The first pairs in all ranges of a query, even of expired records, for a caller that reads the rows."""
+    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, PageEffort())
+
+
+# Shortcuts for scans, whose rows are adjacent in each group.
+
+
 def _is_plain_scan_of_one_group(groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> bool:
     """Whether the page consists of adjacent rows, all of which match, so that it needs no merge and no test."""
     if len(groups) != 1 or spec.source.index or spec.source.ranges or not spec.result.with_records:
@@ -375,25 +518,31 @@ def _is_plain_scan_of_one_group(groups: Sequence[int], spec: QuerySpec, times: R
     return not _tests_pairs(spec) and not _has_expired_rows(groups[0], times)
 
 
-def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
-    """Cut the records of matches down to the given fields."""
-    chosen = chosen_by(fields)
-    cut: list[Match] = []
-    work = 0
-    for pair, row in matches:
-        steps = project_row(row, chosen)
-        work += PROJECTED_ROW_WORK
-        try:
-            while True:  # as `Cost.counting`, but a further generator would cost each row
-                work += (step := next(steps))
-                if step is NEEDS_MEMORY:
-                    yield NEEDS_MEMORY
-                elif work >= 2 * WORK_PER_STEP:
-                    yield work // 2  # a row is counted when it is checked, and again when it is parsed
-                    work = 0
-        except StopIteration as end:
-            cut.append((pair, end.value))
-    return cut
+def _scan_one_group(view: EngineView, group: int, spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
+    """Find the first matches of a scan of one group that has no expired rows.
+
+    The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
+    those of the step before.
+    """
+    (remaining,) = spec.source.stored_ranges([group])
+    matches: list[Match] = []
+    chunk, size = 1, 0
+    while True:
+        rows = view.scan(*remaining, limit=chunk, reverse=spec.source.descending, bytes_max=BYTES_PER_SCAN)
+        scanned = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
+        matches += scanned
+        size += (added := response_bytes(scanned))
+        is_at_end = len(rows) < chunk and sum([len(stored) for _, stored in rows]) < BYTES_PER_SCAN
+        if is_at_end or len(matches) > spec.limits.matches_max or (size > spec.limits.bytes_max and len(matches) > 1):
+            break
+        fitting = max(0, spec.limits.bytes_max - size) * len(rows) // added
+        chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limits.matches_max + 1 - len(matches))
+        remaining = range_after(remaining, rows[-1][0], spec)
+        yield added // READS_PER_PARSE
+    page = matches[: spec.limits.matches_max]
+    if size > spec.limits.bytes_max:
+        page = truncate_to_bytes(page, spec.limits.bytes_max)
+    return NodeMatches(page, len(page) < len(matches), len(matches))
 
 
 def _read_ahead(
@@ -428,40 +577,23 @@ def _read_ahead(
     return rows
 
 
-def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
-    """Find the first matches of a scan of one group that has no expired rows.
+# Skipping pairs.
 
-    The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
-    those of the step before.
-    """
-    (remaining,) = spec.source.stored_ranges([group])
-    matches: list[Match] = []
-    chunk, size = 1, 0
-    while True:
-        rows = view.scan(*remaining, limit=chunk, reverse=spec.source.descending, bytes_max=BYTES_PER_SCAN)
-        scanned = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
-        matches += scanned
-        size += (added := response_bytes(scanned))
-        is_at_end = len(rows) < chunk and sum([len(stored) for _, stored in rows]) < BYTES_PER_SCAN
-        if is_at_end or len(matches) > spec.limits.matches_max or (size > spec.limits.bytes_max and len(matches) > 1):
-            break
-        fitting = max(0, spec.limits.bytes_max - size) * len(rows) // added
-        chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limits.matches_max + 1 - len(matches))
-        remaining = range_after(remaining, rows[-1][0], spec)
-        yield added // READS_PER_PARSE
-    page = matches[: spec.limits.matches_max]
-    if size > spec.limits.bytes_max:
-        page = truncate_to_bytes(page, spec.limits.bytes_max)
-    return NodeMatches(page, len(page) < len(matches), len(matches))
+
+def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
+    """Whether every pair in the ranges is a match: the query tests nothing, and no group has expired records."""
+    if _tests_pairs(spec):
+        return False
+    return not times or not any(each.has_expired_rows for each in times.values())
+
+
+def _tests_pairs(spec: QuerySpec) -> bool:
+    """Whether the query may skip pairs in its ranges, because of their keys or their records' other entries."""
+    return bool(spec.test.where or spec.test.key_prefixes or spec.test.hash_tag)
 
 
 def _has_expired_rows(group: int, times: ReadTimes) -> bool:
     return group in times and times[group].has_expired_rows
-
-
-def range_work(groups: Sequence[int], pairs: int) -> int:
-    """The work of reading one of several ranges. Setting it up takes as long as a few seeks."""
-    return (len(groups) + 4) * SEEK_WORK + pairs * PAIR_WORK
 
 
 def selected_by_key(keys: list[bytes], pair_at: int, spec: QuerySpec) -> list[bytes]:
@@ -499,7 +631,7 @@ def matching_entries(
         pairs = [(key[pair_at:], group) for key in some]
         if spec.announce is not None:
             yield from spec.announce(row_keys_of(pairs, spec))
-        matches = _matches(view, pairs, with_records, NO_TTL, HELD_BYTES_MAX)
+        matches = _look_up_matches(view, pairs, with_records, NO_TTL, HELD_BYTES_MAX)
         start += len(matches)
         for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
@@ -551,72 +683,3 @@ def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
         entries = [name + value.removeprefix(leading_fields(value, spec.source.merged_fields)) for value in values]
 
     return key.startswith((max if spec.test.once_last else min)(entries, default=b""), PREFIX_BYTES)
-
-
-def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
-    if len(groups) <= count:
-        return (groups,)
-    return [groups[start : start + count] for start in range(0, len(groups), count)]
-
-
-def range_after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:
-    """The rest of a range after a scan that ended with `key`."""
-    start, end = bounds
-    return (start, key) if spec.source.descending else (key + b"\x00", end)
-
-
-def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
-    return pair > other if spec.source.descending else pair < other
-
-
-def row_keys_of(pairs: Sequence[GroupPair], spec: QuerySpec) -> list[bytes]:
-    """The stored keys of the rows that hold the records of these pairs."""
-    return [row_key(group, pair.partition(END)[2] if spec.source.index else pair) for pair, group in pairs]
-
-
-def _matches(
-    view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
-) -> list[Match]:
-    """Turn pairs into matches, with their rows if the query wants records. Stops soon after `bytes_max`."""
-    if spec.source.index:
-        for pair, group in found:
-            if pair.find(END) < 0:
-                raise RowsDamaged(group, "an index entry can't be read: its value has no end")
-    if not spec.result.with_records:
-        return [(pair, b"") for pair, _ in found]
-    keys = row_keys_of(found, spec)
-    stored: list[bytes | None] = []
-    for start in range(0, len(keys), ROWS_PER_READ):
-        stored += (some := view.get_many(keys[start : start + ROWS_PER_READ]))
-        bytes_max -= sum(map(len, filter(None, some))) - HEADER_BYTES * len(some)
-        if bytes_max < 0:
-            break
-    if not times:  # as below, but faster
-        return [(pair, _row_of(b"", group, row, times)) for (pair, group), row in zip(found, stored, strict=False)]
-    read = zip(found, keys, stored, strict=False)
-    return [(pair, _row_of(key[PREFIX_BYTES:], group, row, times)) for (pair, group), key, row in read]
-
-
-def verified_row(group: int, stored: bytes | None) -> bytes:
-    """The payload of a row that must exist. Raises RowsDamaged."""
-    if stored is None:
-        raise RowsDamaged(group, "a match has no row")
-    try:
-        return verify_checksum(stored)
-    except Damaged as error:
-        raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
-
-
-def _rows_of(keys: Sequence[bytes], group: int, stored: Sequence[bytes], times: ReadTimes) -> list[bytes]:
-    if group not in times:
-        with suppress(Damaged):  # `_row_of` reports it, with its group
-            return verify_checksums(stored)
-    return [_row_of(key, group, row, times) for key, row in zip(keys, stored, strict=True)]
-
-
-def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
-    row = verified_row(group, stored)
-    read = times[group].as_read(key, row) if group in times else row
-    if read is None:
-        raise RowsDamaged(group, "an expired record has no expiry entry")
-    return read
