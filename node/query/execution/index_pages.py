@@ -33,7 +33,7 @@ from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits
 from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
 from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of
-from .coalesced_lookups import may_be_coalesced
+from .coalescing_offers import may_be_coalesced
 from .counts import count_page
 from .entry_walk import next_entries
 from .key_walk import WalkPosition, is_walk

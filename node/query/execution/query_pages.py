@@ -54,7 +54,7 @@ from ..planning.planner import Planner
 from ..planning.plans import Plan, Reading
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort, SortOptions
-from .coalesced_lookups import may_be_coalesced
+from .coalescing_offers import may_be_coalesced
 from .counts import can_move, counts_pages
 from .key_walk import is_walk
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
