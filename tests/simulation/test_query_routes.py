@@ -18,7 +18,7 @@ from ringhold import AnyOf, Between, RingholdError
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.calls import CallContext
-from ringhold.api.client._core.page_calls import directing_key, observe_claims
+from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.indexes import builder, service

@@ -15,7 +15,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import AnyOf, RingholdError
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import CallContext
-from ringhold.api.client._core.page_calls import directing_key, observe_claims
+from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.query.execution import pipeline

@@ -215,7 +215,7 @@ class CallContext:
     partial_results_offer: PartialResultsOffer = field(default_factory=PartialResultsOffer)
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
     claimed_indexes: dict[str, IndexClaims] = field(default_factory=dict)
-    """The unique indexes, by name, in which one leader can look up a value through its claim (page_calls.py)."""
+    """The unique indexes, by name, in which one leader can look up a value through its claim (directed_pages.py)."""
     claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], IndexClaims]] = field(default_factory=dict)
     """The unique indexes with claims that have served `query`, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
