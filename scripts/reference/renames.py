@@ -77,17 +77,23 @@ def grpc_renames() -> Iterator[Rename]:
             yield (field, new, definition.name) if field else (definition.name, new, definition.package)
 
 
-def replacement_text(new: str) -> str:
+def replacement_text(old: str, new: str) -> str:
     if not new:
         return "none; it is internal"
+    if new == f"client.admin.{old}":
+        return "the same name in `client.admin`"
     return new if " " in new else f"`{new}`"
 
 
 def rename_table(heading: str, renames: Iterator[Rename]) -> str:
+    """Names share a row if they have the same replacement in the same places."""
     places = defaultdict(list)
     for old, new, place in renames:
-        places[old, new].append(place)
-    rows = [(f"`{old}`", replacement_text(new), code_list(names)) for (old, new), names in places.items()]
+        places[old, replacement_text(old, new)].append(place)
+    old_names = defaultdict(list)
+    for (old, replacement), names in places.items():
+        old_names[replacement, code_list(names)].append(old)
+    rows = [(code_list(names), replacement, where) for (replacement, where), names in old_names.items()]
     return table(("deprecated", "replacement", "in"), rows, f"### {heading}")
 
 

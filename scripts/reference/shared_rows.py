@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import NamedTuple
 
-USES_MIN = 3
+USES_MIN = 2
 
 
 class Row(NamedTuple):

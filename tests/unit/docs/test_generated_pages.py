@@ -63,7 +63,7 @@ def test_events_and_meanings_must_match(source: str, meanings: dict[str, str], p
 def test_a_shared_option_has_one_meaning() -> None:
     """Commands refer to it by name alone, so its other meanings stay with their commands."""
     keys, values, rare = Row("--prefix", "Keys."), Row("--prefix", "Values."), Row("--wait", "Wait.")
-    assert shared_rows([values] * 3 + [keys] * 4 + [rare] * 2) == [keys]
+    assert shared_rows([values] * 3 + [keys] * 4 + [rare]) == [keys]
 
 
 @pytest.mark.parametrize(
