@@ -40,6 +40,38 @@ def test_values_are_encoded_as_documented() -> None:
 
 
 @pytest.mark.parametrize(
+    ("kind", "text", "encoded"),
+    [
+        ("text", "Paris", "50 61 72 69 73"),
+        ("text", "5", "35"),
+        ("number", "-1e+30", "f9 3f e1 89 ff"),
+        ("number", "-1001", "f9 3f fc 89 98 ff"),
+        ("number", "-5", "f9 3f ff 49 ff"),
+        ("number", "1e-4000", "f9 b0 61 10"),
+        ("number", "0.1", "f9 c0 00 10"),
+        ("number", "0.5", "f9 c0 00 50"),
+        ("number", "1", "f9 c0 01 10"),
+        ("number", "10", "f9 c0 02 10"),
+        ("number", "42", "f9 c0 02 42"),
+        ("number", "1700000000123456789", "f9 c0 13 17 00 00 00 00 12 34 56 78 90"),
+        ("number", "9223372036854775807", "f9 c0 13 92 23 37 20 36 85 47 75 80 70"),
+        ("number", "9.99e+3999", "f9 cf a0 99 90"),
+        ("date", "0001-01-01", "fa 7f f5 06 c6"),
+        ("date", "1970-01-01", "fa 80 00 00 00"),
+        ("date", "9999-12-31", "fa 80 2c c0 a0"),
+        ("datetime", "0001-01-01T00:00:00+00:00", "fb 7f 23 40 01 00 d4 40 00"),
+        ("datetime", "1970-01-01T00:00:00+00:00", "fb 80 00 00 00 00 00 00 00"),
+        ("datetime", "9999-12-31T23:59:59.999999+00:00", "fb 83 84 44 0c cc 73 5f ff"),
+    ],
+)
+def test_further_values_keep_their_bytes(kind: str, text: str, encoded: str) -> None:
+    """Stored index entries depend on these bytes, which include the extremes of each type."""
+    value = PARSERS[kind](text)
+    assert encode_index_value(value) == bytes.fromhex(encoded)
+    assert decode_index_value(bytes.fromhex(encoded)) == value
+
+
+@pytest.mark.parametrize(
     "equal",
     [
         (0, 0.0, -0.0, Decimal("-0.00")),
