@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from .._internal.host.installation import install_command
+from .._internal.host.installation import install_advice
 from .contents import (
     BACKUP_ID,
     BEGUN,
@@ -58,7 +58,7 @@ def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = la
     try:
         from .s3 import S3Store
     except ImportError as error:
-        raise DestinationFailed(f"S3 needs the extra `s3`: {install_command('s3')}") from error
+        raise DestinationFailed(f"S3 needs the extra `s3`: {install_advice('s3')}") from error
     return S3Store(bucket=url[2], prefix=url[3].strip("/"), note=note)
 
 

@@ -4,7 +4,7 @@ from enum import StrEnum
 from importlib.util import find_spec
 from pathlib import Path
 
-from .._internal.host.installation import install_command
+from .._internal.host.installation import install_advice
 from .errors import InvalidOptions
 
 
@@ -77,5 +77,5 @@ def format_of(file: str, given: Format | None, known: tuple[Format, ...] = tuple
         raise InvalidOptions(f"{problem}: add --format {', '.join(known[:-1])} or {known[-1]}")
     if form in EXTRAS and find_spec(EXTRAS[form][1]) is None:
         name, package = EXTRAS[form]
-        raise InvalidOptions(f"{name} needs the package {package}: {install_command(form)}")
+        raise InvalidOptions(f"{name} needs the package {package}: {install_advice(form)}")
     return form

@@ -4,6 +4,7 @@ import resource
 import sys
 from pathlib import Path
 
+from ...api._internal.host.installation import install_advice
 from ..memory_budget import MemoryBudget, cgroup_quotas
 from .engine import Engine
 
@@ -27,17 +28,17 @@ def has_rocksdb_wheel() -> bool:
     return sys.version_info[:2] <= ROCKSDB_PYTHON_MAX
 
 
-def rocksdb_install_command() -> str:
-    """The command that installs RocksDB, and the Python that it needs if this one is too new."""
-    command = "pip install 'ringhold[rocksdb]'"
+def rocksdb_install_advice() -> str:
+    """How to install RocksDB, and the Python that it needs if this one is too new."""
+    advice = install_advice("rocksdb")
     if has_rocksdb_wheel():
-        return command
+        return advice
     newest, running = (f"{major}.{minor}" for major, minor in (ROCKSDB_PYTHON_MAX, sys.version_info[:2]))
-    return f"{command} with Python {newest} or older, because rocksdict has no wheel for Python {running}"
+    return f"{advice}, with Python {newest} or older, because rocksdict has no wheel for Python {running}"
 
 
 def rocksdb_missing() -> EngineUnavailable:
-    return EngineUnavailable(f"the engine 'rocksdb' needs the package rocksdict: run {rocksdb_install_command()}")
+    return EngineUnavailable(f"the engine 'rocksdb' needs the package rocksdict: {rocksdb_install_advice()}")
 
 
 def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:

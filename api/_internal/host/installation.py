@@ -18,17 +18,19 @@ def has_nodes() -> bool:
     return spec is not None and spec.submodule_search_locations is not None
 
 
-def install_command(extra: str) -> str:
-    return f"pip install '{'ringhold' if has_nodes() else 'ringhold-client'}[{extra}]'"
+def install_advice(extra: str) -> str:
+    """How to install an extra. It names a directory, because Ringhold is on no package index."""
+    directory = "." if has_nodes() else "./ringhold-client"
+    return f"run `pip install '{directory}[{extra}]'` in a clone of Ringhold"
 
 
 @contextmanager
 def imports_of_extra(extra: str) -> Iterator[None]:
-    """Adds the command that installs an extra to any ModuleNotFoundError in the block."""
+    """Adds how to install an extra to any ModuleNotFoundError in the block."""
     try:
         yield
     except ModuleNotFoundError as missing:
-        raise ModuleNotFoundError(f"{missing}: {install_command(extra)}", name=missing.name) from missing
+        raise ModuleNotFoundError(f"{missing}: {install_advice(extra)}", name=missing.name) from missing
 
 
 def version_conflict(site: Path = PACKAGE.parent) -> str | None:

@@ -33,7 +33,7 @@ from ...process.startup import StartupError, check_interpreter, open_tls, secret
 from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
 from ...storage.directory_lock import FolderError, folder_error
-from ...storage.opening import rocksdb_install_command
+from ...storage.opening import rocksdb_install_advice
 from ...tls.credentials import is_valid_for
 from ...tls.errors import CertificateError
 from ..settings import given_settings, make_config
@@ -62,7 +62,7 @@ def check_versions(config: NodeConfig) -> Iterator[Finding]:
         yield Finding("failure", "versions", str(error), "Do that in the environment of the node.")
         return
     if config.engine == "rocksdb" and find_spec("rocksdict") is None:
-        yield Finding("failure", "versions", "RocksDB is not installed", f"Run: {rocksdb_install_command()}")
+        yield Finding("failure", "versions", "RocksDB is not installed", f"To install it, {rocksdb_install_advice()}.")
     elif pure_protobuf.is_pure_python():
         yield Finding("warning", "versions", pure_protobuf.PROBLEM, pure_protobuf.REMEDY)
     else:

@@ -173,5 +173,5 @@ def test_files_that_can_not_be_written(ringhold: RunCommand) -> None:
 def test_parquet_without_pyarrow(ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch) -> None:
     """The message names the extra."""
     monkeypatch.setitem(sys.modules, "pyarrow", None)
-    message = "ringhold: Parquet needs the package pyarrow: pip install 'ringhold[parquet]'\n"
+    message = "ringhold: Parquet needs the package pyarrow: run `pip install '.[parquet]'` in a clone of Ringhold\n"
     assert ringhold("export", "all.parquet") == ringhold("import", "all.parquet") == CommandResult(2, b"", message)

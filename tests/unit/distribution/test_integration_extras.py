@@ -25,4 +25,6 @@ def test_the_error_names_the_extra(tmp_path):
     """For py-key-value, LangGraph and limits."""
     program = WITHOUT_FRAMEWORKS + "".join(map(ATTEMPT.format, EXTRAS))
     done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, check=True)
-    assert done.stdout.splitlines() == [f"pip install 'ringhold[{extra}]'" for extra in EXTRAS.values()]
+    assert done.stdout.splitlines() == [
+        f"run `pip install '.[{extra}]'` in a clone of Ringhold" for extra in EXTRAS.values()
+    ]

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from ringhold.api._internal.host.installation import imports_of_extra, install_command, version_conflict
+from ringhold.api._internal.host.installation import imports_of_extra, install_advice, version_conflict
 
 ROOT = Path(__file__).resolve().parents[3]
 PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli"}
@@ -168,15 +168,15 @@ def test_it_says_what_to_install(site: Path) -> None:
     without_version = advice.rpartition(" ")[0]
     assert without_version in run_python(site, "-c", "import ringhold; ringhold.Client.local('data')").stderr
     extra = run_python(
-        site, "-c", "from ringhold.api._internal.host.installation import *; print(install_command('xlsx'))"
+        site, "-c", "from ringhold.api._internal.host.installation import *; print(install_advice('xlsx'))"
     )
-    assert extra.stdout == "pip install 'ringhold-client[xlsx]'\n"
-    assert install_command("xlsx") == "pip install 'ringhold[xlsx]'"
+    assert extra.stdout == "run `pip install './ringhold-client[xlsx]'` in a clone of Ringhold\n"
+    assert install_advice("xlsx") == "run `pip install '.[xlsx]'` in a clone of Ringhold"
 
 
 def test_a_missing_module_names_its_extra() -> None:
     """The error keeps the name of the module."""
-    advice = r"No module named 'absent_host': pip install 'ringhold\[host\]'"
+    advice = r"No module named 'absent_host': run `pip install '\.\[host\]'` in a clone of Ringhold"
     with pytest.raises(ModuleNotFoundError, match=advice) as caught, imports_of_extra("host"):
         import absent_host  # noqa: F401
     assert caught.value.name == "absent_host"

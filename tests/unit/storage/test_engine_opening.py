@@ -20,7 +20,7 @@ def test_unknown_engine(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("python", "advice"),
-    [((3, 14, 8), ""), ((3, 15, 0), " with Python 3.14 or older, because rocksdict has no wheel for Python 3.15")],
+    [((3, 14, 8), ""), ((3, 15, 0), ", with Python 3.14 or older, because rocksdict has no wheel for Python 3.15")],
     ids=["3.14", "3.15"],
 )
 def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -28,7 +28,7 @@ def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, m
     monkeypatch.setattr("ringhold.node.storage.opening.sys", SimpleNamespace(version_info=python))
     monkeypatch.setitem(sys.modules, "rocksdict", None)
     monkeypatch.delitem(sys.modules, "ringhold.node.storage.rocksdb.engine", raising=False)
-    with pytest.raises(EngineUnavailable, match=rf"pip install 'ringhold\[rocksdb\]'{advice}$"):
+    with pytest.raises(EngineUnavailable, match=rf"`pip install '\.\[rocksdb\]'` in a clone of Ringhold{advice}$"):
         open_engine("rocksdb", tmp_path / "engine")
 
 
