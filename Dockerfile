@@ -4,6 +4,8 @@
 #   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data ringhold:0.8.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
+# Anyone who can connect has full access, even with TLS. Before you publish the ports on another address, follow
+# docs/operate/deploy.md, "Serve other machines".
 # The base image can be any Debian or Ubuntu image with Python 3.11 to 3.14, pip and venv.
 # Ringhold also runs on Python 3.15, but the image includes RocksDB, whose binding rocksdict has no wheel for it.
 

@@ -627,8 +627,8 @@ power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C 
 	$(call install_missing,cc:gcc cc:libc6-dev)
 
 .PHONY: image-tools
-image-tools: ## Install what make image-test needs (Debian): buildah, mmdebstrap.
-	$(call install_missing,buildah:buildah mmdebstrap:mmdebstrap ip:iproute2)
+image-tools: ## Install what make image-test needs (Debian): buildah, mmdebstrap, socat.
+	$(call install_missing,buildah:buildah mmdebstrap:mmdebstrap ip:iproute2 socat:socat curl:curl)
 
 .PHONY: monitoring-tools
 monitoring-tools: ## Install what make monitoring-test needs (Debian): prometheus, with promtool.

@@ -7,6 +7,7 @@ the user, environment and command of the image. For a node this is the same as i
 import ast
 import json
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping
@@ -22,8 +23,8 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 CACHE = REPOSITORY / "build" / "image"
 PACKAGES = "python3-pip,python3-venv,python-is-python3"
 ENTER = """
-user="$1" volume="$2"; shift 2
-ip link set lo up && mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && mount --bind "$volume" "$0/data" &&
+user="$1" mounts="$2"; shift 2
+ip link set lo up && mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && eval "$mounts" &&
 exec chroot --userspec="$user" "$0" "$@"
 """
 STOP_TIMEOUT_S = 15.0
@@ -103,18 +104,27 @@ class Image:
         return dict(variable.split("=", 1) for variable in self.config["Env"])
 
     @contextmanager
-    def running(self, volume: Path) -> "Iterator[Container]":
-        """Run a container, like `docker run -v VOLUME:/data IMAGE`. At the end it is killed."""
+    def running(
+        self, volume: Path, read_only: Mapping[str, Path] | None = None, **variables: str
+    ) -> "Iterator[Container]":
+        """Run a container, like `docker run -v VOLUME:/data IMAGE`. At the end it is killed.
+
+        `read_only` maps further directories of the container to those of the host.
+        """
         os.chown(volume, *map(int, self.config["User"].split(":")))
+        mounts = [["mount", "--bind", str(volume), f"{self.root}/data"]]
+        for target, source in (read_only or {}).items():
+            mounts.append(["mount", "--bind", "--read-only", "--mkdir", str(source), f"{self.root}{target}"])
         apart = ["unshare", "--net", "--pid", "--mount", "--fork"]
-        words = [*apart, "sh", "-c", ENTER, str(self.root), self.config["User"], str(volume)]
+        words = [*apart, "sh", "-c", ENTER, str(self.root), self.config["User"], " && ".join(map(shlex.join, mounts))]
         words += [*self.config["Entrypoint"], *self.config["Cmd"]]
-        with subprocess.Popen(words, env=self.variables, stdout=sys.stderr) as process:
+        environment = self.variables | variables
+        with subprocess.Popen(words, env=environment, stdout=sys.stderr) as process:
             outside = psutil.Process(process.pid)
             wait_until(outside.children, "the container has a process")
             (first,) = outside.children()
             try:
-                yield Container(self, process, first)
+                yield Container(self, environment, process, first)
             finally:
                 if process.poll() is None:
                     first.kill()
@@ -125,6 +135,7 @@ class Container:
     """A running container. `first` is its process 1."""
 
     image: Image
+    variables: dict[str, str]
     outside: "subprocess.Popen[bytes]"
     first: psutil.Process
 
@@ -133,8 +144,8 @@ class Container:
         user, group = self.image.config["User"].split(":")
         inside = ["nsenter", f"--target={self.first.pid}", "--net", "--pid", "--mount", "--root", "--wd"]
         words = [*inside, f"--setuid={user}", f"--setgid={group}", *command]
-        environment = self.image.variables | variables
-        return subprocess.run(words, env=environment, capture_output=True, check=False, text=True, timeout=60)
+        environment = self.variables | variables
+        return subprocess.run(words, env=environment, capture_output=True, check=False, text=True, timeout=90)
 
     def is_healthy(self, **variables: str) -> bool:
         """Run the image's health check."""
