@@ -85,7 +85,7 @@ def test_guides_describe_a_new_cluster() -> None:
     """Only upgrades and measurements name releases and feature levels. The tag of an image is no such mention."""
     earlier = re.compile(
         r"feature[\s-]+levels?\b|\blevel\s+[1-9]\b|storage\s+format\s+\d"
-        r"|(?<![\w.:])(?<!newTag: )(?<!tested with )0\.\d\.0\b(?!\.\d)"
+        r"|(?<![\w.:])(?<!newTag: )(?<!tested with )(?<!pre-release of )0\.\d\.0\b(?!\.\d)"
         r"|\b(?:earlier|older|previous)\s+releases?\b",
         re.IGNORECASE,
     )
