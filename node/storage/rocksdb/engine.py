@@ -311,7 +311,7 @@ class RocksdbEngine:
         self._cache.set_capacity(self._config.block_cache_bytes_for(number_of(self._database, "live-sst-files-size")))
 
     def _memtable_bytes(self) -> int:
-        size = self._database.property_int_value("rocksdb.cur-size-active-mem-table")
+        size: int | None = self._database.property_int_value("rocksdb.cur-size-active-mem-table")
         assert size is not None, "every RocksDB has this property"
         return size
 
