@@ -28,7 +28,7 @@ from ..server.listeners import AddressUnavailable
 from ..storage.cache import CachedEngine
 from ..storage.directory_lock import FolderError
 from ..storage.engine import Engine, EngineFailed
-from ..storage.opening import EngineUnavailable, open_engine
+from ..storage.opening import EngineUnavailable, check_installed, open_engine
 from ..storage.sequenced import SequencedEngine
 from ..tls.credentials import TlsFiles
 from ..tls.errors import CertificateError
@@ -114,6 +114,7 @@ def open_storage(
 
     Raises CertificateError, and FolderError, also if there are no other nodes to copy lost data from.
     """
+    check_installed(config.engine)  # before the identity ties a new directory to this engine
     stored = start_generation(folder, config, above_generation, tls)
     sequenced = EngineOpener(
         folder=folder,

@@ -2,6 +2,7 @@
 
 import resource
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 from ...api._internal.host.installation import install_advice
@@ -41,6 +42,12 @@ def rocksdb_missing() -> EngineUnavailable:
     return EngineUnavailable(f"the engine 'rocksdb' needs the package rocksdict: {rocksdb_install_advice()}")
 
 
+def check_installed(kind: str) -> None:
+    """Raises EngineUnavailable if the library of the engine is missing."""
+    if kind == "rocksdb" and find_spec("rocksdict") is None:
+        raise rocksdb_missing()
+
+
 def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
     """How many export processes may run. Each needs a whole core: using up a CPU quota suspends the node too."""
     return min([memory.table_exports, *cgroup_quotas(root)])
@@ -60,13 +67,10 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
         )
     if kind != "rocksdb":
         raise EngineUnavailable(f"unknown engine {kind!r}: choose one of {', '.join(ENGINES)}")
-    try:
-        from .rocksdb.engine import RocksdbEngine
-        from .rocksdb.options import RocksdbConfig
-    except ModuleNotFoundError as error:
-        if error.name != "rocksdict":
-            raise
-        raise rocksdb_missing() from error
+    check_installed(kind)
+    from .rocksdb.engine import RocksdbEngine
+    from .rocksdb.options import RocksdbConfig
+
     descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     config = RocksdbConfig(
         block_cache_bytes=memory.block_cache_bytes,

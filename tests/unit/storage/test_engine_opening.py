@@ -1,11 +1,15 @@
 """Engines are opened by name, with helpful errors."""
 
 import sys
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from ringhold.node.config import NodeConfig
+from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.process.startup import open_storage
 from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.node.storage.opening import ENGINES, EngineUnavailable, open_engine
@@ -27,7 +31,6 @@ def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, m
     """Without rocksdict the error names the extra to install, and an older Python if this one has no wheel."""
     monkeypatch.setattr("ringhold.node.storage.opening.sys", SimpleNamespace(version_info=python))
     monkeypatch.setitem(sys.modules, "rocksdict", None)
-    monkeypatch.delitem(sys.modules, "ringhold.node.storage.rocksdb.engine", raising=False)
     with pytest.raises(EngineUnavailable, match=rf"`pip install '\.\[rocksdb\]'` in a clone of Ringhold{advice}$"):
         open_engine("rocksdb", tmp_path / "engine")
 
@@ -48,3 +51,15 @@ def test_damaged_database(tmp_path: Path) -> None:
         with pytest.raises(EngineFailed, match="not a database"):
             open_engine("sqlite", tmp_path / "engine")
     assert (tmp_path / "engine" / "rows.sqlite").stat().st_size == 14_000
+
+
+def test_a_start_without_the_library_leaves_the_choice_of_engine_open(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The new directory gets no identity, so that the next start can use SQLite."""
+    monkeypatch.setitem(sys.modules, "rocksdict", None)
+    config = NodeConfig(data_dir=tmp_path, engine="rocksdb")
+    with closing(DataDirectory(tmp_path)) as folder:
+        with pytest.raises(EngineUnavailable):
+            open_storage(folder, config, 0, None, AsyncExitStack())
+        assert folder.identity() is None
