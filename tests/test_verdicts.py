@@ -170,6 +170,37 @@ def test_unlisted_skips_fail_in_ci(suite: pytest.Pytester, has_history: bool) ->
     assert refused == {"test_module.py", "test_unlisted", "test_expected", *["test_release"] * has_history}
 
 
+@pytest.mark.parametrize(("is_installed", "has_wheel"), [(False, False), (False, True), (True, True)])
+def test_rocksdb_may_be_missing_only_without_a_wheel(
+    suite: pytest.Pytester, is_installed: bool, has_wheel: bool
+) -> None:
+    """Only the failures that the missing package causes become skips, and CI refuses them if it could be installed."""
+    suite.makepyfile(
+        setting=f"""
+        import sys
+        sys.path.insert(0, {str(TESTS)!r})
+        from support import missing_rocksdb, skips
+
+        sys.modules["rocksdict"] = None
+        missing_rocksdb.IS_INSTALLED = {is_installed}
+        skips.has_rocksdb_wheel = lambda: {has_wheel}
+
+        def pytest_configure(config): config.pluginmanager.register(missing_rocksdb)
+        """,
+        test_module="raise ModuleNotFoundError(\"No module named 'rocksdict'\")",
+        test_each="""
+        from ringhold.node.storage.opening import open_engine
+
+        def test_engine(tmp_path): open_engine("rocksdb", tmp_path)
+        def test_other(): assert "rocksdict" == "installed"
+        """,
+    )
+    result = suite.runpytest_subprocess("-p", "setting", "--continue-on-collection-errors")
+    result.assert_outcomes(**({"failed": 2, "errors": 1} if is_installed else {"failed": 1, "skipped": 2}))
+    refused = [line for line in result.outlines if line.startswith("SKIPPED in CI")]
+    assert len(refused) == (2 if has_wheel and not is_installed else 0)
+
+
 @pytest.mark.skipif(not hasattr(os, "sched_setaffinity"), reason="only Linux binds processes to a core")
 def test_starvation_is_measured() -> None:
     """A process that shares its core with nine busy ones is starved."""
