@@ -12,7 +12,7 @@ from ringhold import Client, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup import BackupDestination, create_backup
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 LATER_INDEXES = {
     "position": {"fields": ["laps.0"]},
@@ -21,7 +21,6 @@ LATER_INDEXES = {
 }
 
 
-@pytest.mark.exhaustive
 @pytest.mark.filterwarnings("ignore:.*got no entries")
 def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
     """Its commands back up what it has declared. They refuse what only a later client can declare, and say why."""
@@ -103,7 +102,6 @@ def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_p
         assert [(each.fields, each.unique, each.rules) for each in client.list_indexes()] == [(("laps.0",), True, 3)]
 
 
-@pytest.mark.exhaustive
 def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
     """It reads no positions, so it would not notice that two records of the backup have the same first lap.
 
@@ -168,7 +166,6 @@ def test_a_restore_of_0_3_deletes_nothing_if_an_index_reads_positions_since_its_
         assert "index 'position' has a definition that version 0.3.0" in refused.stderr
 
 
-@pytest.mark.exhaustive
 def test_a_restore_of_0_2_deletes_nothing_that_an_index_on_a_position_would_keep_out(tmp_path):
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
 

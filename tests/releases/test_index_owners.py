@@ -6,7 +6,7 @@ from support.releases import FORMAT_3
 
 from ringhold import AccessDenied, Client, Grant, Right, Role
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 GRANTS = {
     "analyst": "read: index:an_ query:an_",

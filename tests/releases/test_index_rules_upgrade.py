@@ -7,7 +7,7 @@ from support.releases import FORMAT_3
 
 from ringhold import Client, Index
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 PROGRAM = """
 import sys

@@ -12,7 +12,7 @@ from ringhold.node.own_records.saved_usage import load_usage_counters
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def stored_tallies(node):

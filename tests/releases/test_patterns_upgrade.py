@@ -11,6 +11,8 @@ from support.releases import FORMAT_5
 
 from ringhold import Client, RaiseFeatureLevel, Set
 
+pytestmark = pytest.mark.exhaustive
+
 WORD = {"name": re.compile(r"^\w+$")}
 KEYS = [b"%d" % each for each in range(8)]
 
@@ -42,7 +44,6 @@ def words(client, **options):
     return client.query(WORD, allow_scan=True, **options)
 
 
-@pytest.mark.long
 def test_a_pattern_warns_before_the_upgrade_and_its_token_survives(tmp_path):
     old, _ = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.release = FORMAT_5

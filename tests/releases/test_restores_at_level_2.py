@@ -8,7 +8,7 @@ from ringhold import Client, DuplicateValue, InvalidRequest, Set
 from ringhold.api import backup
 from ringhold.node.cli.app import main
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def test_a_mistake_is_undone_on_a_node_of_release_0_2(tmp_path):

@@ -19,7 +19,7 @@ from ringhold.ring.topology import FEATURE_LEVEL
 MONTH_S = 30 * 24 * 3600
 
 SOURCES = pytest.mark.parametrize("source", [unpack_cluster, pytest.param(write_cluster, marks=pytest.mark.exhaustive)])
-EACH_ENGINE = pytest.mark.parametrize("engine", ["rocksdb", pytest.param("sqlite", marks=pytest.mark.long)])
+EACH_ENGINE = pytest.mark.parametrize("engine", ["rocksdb", pytest.param("sqlite", marks=pytest.mark.exhaustive)])
 
 
 def with_own_secrets(nodes):
@@ -140,7 +140,7 @@ def test_the_earlier_release_serves_a_reverted_cluster(engine, tmp_path):
         cluster.run_old_program("compare", nodes)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_missing_node_joins_again_and_gets_its_data(tmp_path):
     """The upgraded replicas have no log, so the new node must get snapshots. It then serves without the others."""
     cluster = unpack_cluster(tmp_path, 1, "sqlite")

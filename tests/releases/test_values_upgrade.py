@@ -69,7 +69,7 @@ def assert_all_are_refused(client):
         list(client.query({"laps.0": 5}))
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.filterwarnings("ignore:.*got no entries")
 def test_new_meanings_wait_for_the_level(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
@@ -120,9 +120,8 @@ def test_new_meanings_wait_for_the_level(tmp_path):
             records.set("again", {"laps": [5, 6]})
 
 
-@pytest.mark.parametrize(
-    "release", [pytest.param(FORMAT_4, marks=pytest.mark.exhaustive), pytest.param(None, marks=pytest.mark.long)]
-)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("release", [FORMAT_4, None])
 def test_what_was_right_in_0_3_works_with_the_clients_and_nodes_of_both(tmp_path, release):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
     node.release = release

@@ -248,6 +248,7 @@ def test_a_break_of_the_wire_is_found(tmp_path):
     assert contracts.lost_stub_names(release, STUBS) == {"NodeStatus.unwilling"}
 
 
+@pytest.mark.long
 def test_a_lost_key_column_or_metric_is_found(served):
     """Each of them is in the release's file, so its loss is reported."""
     present = {subject: set(words) for subject, words in served.items() if subject != "metric ringhold_leaderless"}
