@@ -214,13 +214,16 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 # In a variable, because `make --dry-run` runs every line that names $(MAKE).
 BUILD_SITE = $(MAKE) docs
 
-# Seed 0 belongs to `make test`.
+# The site and the seeds (0 belongs to `make test`) use one core each, and never wait. At the lowest priority they get
+# the time in which the long tests wait for their nodes.
 .PHONY: test-long
 test-long: installed ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
-	$(BUILD_SITE) & site=$$!; status=0; \
-	$(PYTEST) --first-seed=1 --seeds=$$(($(CI_SEEDS) - 1)) tests/simulation/test_seeds.py || status=$$?; \
-	wait $$site && exit $$status
-	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS)
+	nice -n 19 $(BUILD_SITE) >build/site.log 2>&1 & site=$$!; \
+	nice -n 19 env $(PYTEST) --timeout=3600 --first-seed=1 --seeds=$$(($(CI_SEEDS) - 1)) tests/simulation/test_seeds.py \
+		>build/seeds.log 2>&1 & seeds=$$!; status=0; \
+	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS) || status=$$?; \
+	wait $$site || status=$$?; wait $$seeds || status=$$?; \
+	cat build/site.log build/seeds.log; exit $$status
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 # A release runs all exhaustive tests of these files, because it promises upgrades from every earlier release.
