@@ -188,8 +188,8 @@ class RocksdbView:
         return True  # `status` has raised: the iterator gave up after SKIPPED_MAX tombstones
 
     def _is_current(self) -> bool:
-        latest: int = self._database.latest_sequence_number()
-        return latest == self._sequence
+        is_current: bool = self._database.latest_sequence_number() == self._sequence
+        return is_current
 
     def _open_iterators(self) -> tuple[BoundedCursor, RdictIter]:
         if self._iterators is None:
