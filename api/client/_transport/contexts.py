@@ -110,7 +110,8 @@ def url_settings(url: str) -> ConnectionSettings:
 
 def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:
     """`config.toml` in the user's directory for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
-    directory = Path(environment.get("XDG_CONFIG_HOME") or Path.home() / ".config")
+    # Unlike `Path.home`, this does not raise for a user without a home directory, as in many containers.
+    directory = Path(environment.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"))
     return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or directory / "ringhold" / "config.toml")
 
 

@@ -89,6 +89,16 @@ def test_a_client_without_arguments(monkeypatch: pytest.MonkeyPatch, tmp_path: P
         Client()
 
 
+def test_a_user_without_a_home_directory_has_no_contexts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A container can run with a user ID that has neither HOME nor an entry in /etc/passwd."""
+    for name in ("HOME", "XDG_CONFIG_HOME", "RINGHOLD_CONTEXTS_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setattr("os.getuid", lambda: 1_000_620_000)
+    assert connection_settings({}, None) == ConnectionSettings()
+    with pytest.raises(InvalidRequest, match=r"config\.toml"):
+        connection_settings({}, "production")
+
+
 def test_a_url_has_endpoints_token_and_files(monkeypatch: pytest.MonkeyPatch) -> None:
     """With endpoints, it takes no token from the environment or the default context."""
     monkeypatch.setenv("RINGHOLD_TOKEN", "of-another-cluster")
