@@ -11,7 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import combinations
-from os.path import commonprefix
 from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import NoDefault
@@ -259,7 +258,9 @@ def is_misspelling(name: str, known: str) -> bool:
     length = max(len(first), len(second))
     if length < TYPO_LENGTH_MIN or not (first + second).isalpha():
         return False
-    start = len(commonprefix([first, second]))  # noqa: RUF071 (these are not paths)
+    start = 0
+    while first[start : start + 1] == second[start : start + 1]:  # this ends, because the names differ
+        start += 1
     first, second = first[start:], second[start:]
     if first[1:] == second or first == second[1:] or first[1::-1] + first[2:] == second:  # extra letter, or two swapped
         return True
