@@ -437,6 +437,7 @@ def test_imported_distributions_are_required() -> None:
     imported = {name for _, tree in trees(PRODUCT) for name in imported_names(tree)}
     foreign = imported - sys.stdlib_module_names - {"ringhold"}
     owners = packages_distributions()
+    owners.setdefault("rocksdict", ["rocksdict"])  # not installed on Python 3.15
     assert sorted(name for name in foreign if not required.intersection(map(normalised, owners.get(name, [])))) == []
 
 

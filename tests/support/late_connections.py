@@ -16,10 +16,12 @@ def close_late_connections() -> None:
     loop_class: Any = BaseSelectorEventLoop
     create_transport = loop_class._accept_connection2
 
-    async def accept(loop: BaseSelectorEventLoop, make_protocol: Any, accepted: socket.socket, *rest: Any) -> None:
+    async def accept(
+        loop: BaseSelectorEventLoop, make_protocol: Any, accepted: socket.socket, *rest: Any, **options: Any
+    ) -> None:
         if any(isinstance(each, Server) and not each.is_serving() for each in rest):
             accepted.close()
         else:
-            await create_transport(loop, make_protocol, accepted, *rest)
+            await create_transport(loop, make_protocol, accepted, *rest, **options)
 
     loop_class._accept_connection2 = accept
