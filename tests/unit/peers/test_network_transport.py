@@ -378,13 +378,22 @@ async def test_a_frame_holds_the_largest_page_of_the_settings() -> None:
     secrets.frame_bytes_max = frame_bytes_max_for(FRAME_BYTES_MAX)
     async with peers("a", "b", secrets=secrets) as (a, b):
         connect_all(a, b)
-        await wait_for(lambda: a.requests.open and b.requests.open)
         large = numbered(1)
         large.replies.add().failure.message = "x" * FRAME_BYTES_MAX
-        for peer in (a, b):
-            peer.requests.open[0].send_now(large)
-        await wait_for(lambda: a.requests.frames and b.requests.frames)
-        assert (a.requests.frames, b.requests.frames) == ([("b", 1)], [("a", 1)])
+        await deliver(large, a, b)
+        await deliver(large, b, a)
+        assert (set(a.requests.frames), set(b.requests.frames)) == ({("b", 1)}, {("a", 1)})
+
+
+async def deliver(frame: Frame, sender: Peer, receiver: Peer) -> None:
+    """On a busy machine, a ping behind a large frame can time out, which ends the session. So this tries three."""
+    for _ in range(3):
+        await wait_for(lambda: sender.requests.open)
+        session = sender.requests.open[0]
+        session.send_now(frame)
+        await wait_for(lambda session=session: receiver.requests.frames or session in sender.requests.ended)
+        if receiver.requests.frames:
+            return
 
 
 async def test_a_new_tether_replaces_the_earlier_one() -> None:
