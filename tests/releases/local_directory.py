@@ -3,10 +3,11 @@
 import tempfile
 from pathlib import Path
 
-from releases.stopped_clusters import HERE, RELEASES, pack
+from releases.stopped_clusters import FIXTURE_NAMES, HERE, pack
+from support.releases import FORMAT_6, FORMAT_7, RELEASE_0_7
 
-VERSIONS = (6, 7)
-"""The storage formats of the releases that have local directories."""
+RELEASES = (FORMAT_6, FORMAT_7, RELEASE_0_7)
+"""The releases that have local directories."""
 
 TTL_S = 50 * 365 * 24 * 3600
 """From format 7 on, a TTL counts down while the directory is closed, so it must outlast the fixture."""
@@ -25,18 +26,18 @@ with Client.local(sys.argv[1], timeout=60) as client:
 """
 
 
-def fixture_path(version):
-    return HERE / "fixtures" / f"local-format-{version}.tar.xz"
+def fixture_path(release):
+    return HERE / "fixtures" / f"local-{FIXTURE_NAMES[release]}.tar.xz"
 
 
-def write_fixture(version):
+def write_fixture(release):
     with tempfile.TemporaryDirectory() as name:
-        done = RELEASES[version].python("-c", PROGRAM, name, str(TTL_S))
+        done = release.python("-c", PROGRAM, name, str(TTL_S))
         assert done.returncode == 0, done.stderr
-        pack(Path(name), fixture_path(version), ("*.log", "ballast", "cluster-secret"))
+        pack(Path(name), fixture_path(release), ("*.log", "ballast", "cluster-secret"))
 
 
 if __name__ == "__main__":
-    for each_version in VERSIONS:
-        if not fixture_path(each_version).exists():
-            write_fixture(each_version)
+    for each_release in RELEASES:
+        if not fixture_path(each_release).exists():
+            write_fixture(each_release)

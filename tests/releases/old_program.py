@@ -15,6 +15,8 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import grpc
+
 import ringhold
 from ringhold import Client, Delete, RingholdError, Set
 
@@ -22,6 +24,10 @@ IS_FORMAT_1 = not hasattr(Client, "touch")
 HAS_DECLARED_INDEXES = hasattr(Client, "create_index")
 TTL_S = 30 * 24 * 3600
 CONTESTED = [f"contested/{number}" for number in range(24)]
+COUNTERS = {
+    way: [b"once/%s/%d" % (way.encode(), number) for number in range(4)]
+    for way in ("stub", "client", "batch", "transaction")
+}
 
 
 def fill(client, notes):
@@ -133,6 +139,9 @@ def finish(client, notes, pids):
         swap = [ringhold.Patch("member/0", {"email": "m1"}), ringhold.Patch("member/1", {"email": "m0"})]
         client.transact().then(*swap).commit()
         note_records(client, [b"member/0", b"member/1"], notes)
+    if HAS_DECLARED_INDEXES and client.admin.status().feature_level >= 6:
+        notes["numbers"] = increment_with_ids(client, sys.argv[2].split(",")[0], root)
+        note_records(client, [key for keys in COUNTERS.values() for key in keys], notes)
     client.set("repeated", "once", request_id=b"request", anchor=1)
     note_records(client, [b"repeated"], notes)
     changed = [b"tail/{%d}/new" % number for number in range(12)] + [key.encode() for key in CONTESTED[:4]]
@@ -152,6 +161,20 @@ def finish(client, notes, pids):
     for key, version in zip(deleted, versions[len(changed) :], strict=True):
         del notes["records"][key.hex()]
         notes["deleted"][key.hex()] = version
+
+
+def increment_with_ids(client, endpoint, token):
+    """Increment COUNTERS under IDs without anchors, and return the numbers. A later release repeats these calls."""
+    from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+
+    options = {"metadata": [("authorization", f"Bearer {token}")], "timeout": 60}
+    with grpc.insecure_channel(endpoint, [("grpc.enable_http_proxy", 0)]) as channel:
+        requests = [kv_pb2.IncrementRequest(key=key, delta=1, request_id=key) for key in COUNTERS["stub"]]
+        numbers = [kv_pb2_grpc.KVStub(channel).Increment(each, **options).number for each in requests]
+    numbers += [client.increment(key, request_id=key) for key in COUNTERS["client"]]
+    numbers += client.batch([ringhold.Increment(key) for key in COUNTERS["batch"]], request_id=b"batch")
+    transaction = client.transact().then(*map(ringhold.Increment, COUNTERS["transaction"]))
+    return [*numbers, *transaction.commit(request_id=b"transaction").results]
 
 
 def plan(client, notes):

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.nodes import NodeProcess, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -26,7 +26,18 @@ from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
-RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3, 4: FORMAT_4, 5: FORMAT_5, 6: FORMAT_6, 7: FORMAT_7}
+FIXTURE_NAMES = {
+    FORMAT_1: "format-1",
+    FORMAT_2: "format-2",
+    FORMAT_3: "format-3",
+    FORMAT_4: "format-4",
+    FORMAT_5: "format-5",
+    FORMAT_6: "format-6",
+    FORMAT_7: "format-7",
+    RELEASE_0_7: "release-0.7",
+}
+"""Only the first release with a storage format is named after it."""
+
 ENGINES = ("sqlite", "rocksdb")
 PARTITIONS = 4
 ATTEMPTS_MAX = 4
@@ -122,13 +133,13 @@ def noted(record):
     }
 
 
-def write_cluster(folder, version, engine):
+def write_cluster(folder, release, engine):
     """Three nodes. node-1 is killed with entries that it could not commit, the others in the middle of their work."""
     cluster = StoppedCluster(folder, engine)
     for _ in range(ATTEMPTS_MAX):
         shutil.rmtree(folder)
         folder.mkdir()
-        nodes = cluster.nodes(3, host=FIXTURE_HOST, release=RELEASES[version])
+        nodes = cluster.nodes(3, host=FIXTURE_HOST, release=release)
         with running_nodes(nodes):
             cluster.run_old_program("fill", nodes)
             cluster.run_old_program("depose", nodes, signalled=nodes[1:])
@@ -139,12 +150,12 @@ def write_cluster(folder, version, engine):
     raise AssertionError("the nodes were never killed with entries that they had not applied")
 
 
-def fixture_path(version, engine):
-    return HERE / "fixtures" / f"format-{version}-{engine}.tar.xz"
+def fixture_path(release, engine):
+    return HERE / "fixtures" / f"{FIXTURE_NAMES[release]}-{engine}.tar.xz"
 
 
-def unpack_cluster(folder, version, engine):
-    unpack(fixture_path(version, engine), folder)
+def unpack_cluster(folder, release, engine):
+    unpack(fixture_path(release, engine), folder)
     return StoppedCluster(folder, engine)
 
 
@@ -156,9 +167,9 @@ def unpack(fixture, folder):
             path.write_bytes(archive.extractfile(member).read())
 
 
-def write_fixture(version, engine):
+def write_fixture(release, engine):
     with tempfile.TemporaryDirectory() as name:
-        pack(write_cluster(Path(name), version, engine).folder, fixture_path(version, engine), NOT_IN_FIXTURES)
+        pack(write_cluster(Path(name), release, engine).folder, fixture_path(release, engine), NOT_IN_FIXTURES)
 
 
 def pack(folder, fixture, excluded):
@@ -173,7 +184,7 @@ def pack(folder, fixture, excluded):
 
 
 if __name__ == "__main__":
-    for each_version in RELEASES:
+    for each_release in FIXTURE_NAMES:
         for each_engine in ENGINES:
-            if not fixture_path(each_version, each_engine).exists():
-                write_fixture(each_version, each_engine)
+            if not fixture_path(each_release, each_engine).exists():
+                write_fixture(each_release, each_engine)

@@ -1,12 +1,15 @@
-"""Local directories of 0.5.0 and 0.6.0."""
+"""Local directories of 0.5.0, 0.6.0 and 0.7.0."""
 
+import json
 import time
 from pathlib import Path
 
 import pytest
 from releases.local_directory import TTL_S, fixture_path
 from releases.stopped_clusters import unpack
-from support.releases import FORMAT_6
+from releases.upgraded_folders import topology_of
+from support.nodes import run_ringhold
+from support.releases import FORMAT_6, FORMAT_7, RELEASE_0_7
 
 from ringhold import Client
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -23,16 +26,24 @@ def check_notes(client: Client) -> None:
 @pytest.mark.long
 def test_a_directory_of_0_5_opens_with_all_data_at_the_current_feature_level(tmp_path: Path) -> None:
     """It has no wall time, so its TTLs continue where they stood."""
-    unpack(fixture_path(6), tmp_path)
+    unpack(fixture_path(FORMAT_6), tmp_path)
     with Client.local(tmp_path, timeout=60) as client:
         check_notes(client)
         assert 3_400 < client.get("session").ttl_s <= 3_600
 
 
 @pytest.mark.long
-def test_a_directory_of_0_6_opens_with_all_data(tmp_path: Path) -> None:
-    """Its TTLs have counted down since it was written."""
-    unpack(fixture_path(7), tmp_path)
+@pytest.mark.parametrize(
+    "release", [pytest.param(FORMAT_7, marks=pytest.mark.exhaustive), RELEASE_0_7], ids=["0.6.0", "0.7.0"]
+)
+def test_a_later_directory_opens_with_all_data_before_and_after_its_level_is_raised(release, tmp_path: Path) -> None:
+    """A command keeps the level, and `Client.local` raises it. The TTLs have counted down since it was written."""
+    unpack(fixture_path(release), tmp_path)
+    scanned = run_ringhold("scan", "--prefix", "note/", "-o", "json", "--local", str(tmp_path))
+    assert scanned.returncode == 0, scanned.stderr
+    notes = [json.loads(json.loads(line)["value"]) for line in scanned.stdout.splitlines()]
+    assert notes == [{"topic": "opera"}] * 2 + [{"topic": "jazz"}] * 8
+    assert topology_of(tmp_path, "sqlite").feature_level == 6
     with Client.local(tmp_path, timeout=60) as client:
         check_notes(client)
         record = client.get("written_at")

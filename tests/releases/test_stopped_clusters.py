@@ -7,11 +7,19 @@ import sys
 from dataclasses import replace
 
 import pytest
-from releases.stopped_clusters import ENGINES, FIXTURE_HOST, StoppedCluster, unpack_cluster, write_cluster
+from releases.old_program import increment_with_ids
+from releases.stopped_clusters import (
+    ENGINES,
+    FIXTURE_HOST,
+    FIXTURE_NAMES,
+    StoppedCluster,
+    unpack_cluster,
+    write_cluster,
+)
 from releases.upgraded_folders import stored_records, topology_of, upgrade
 from support.nodes import run_ringhold, running_nodes, wait_until
 from support.ports import free_ports
-from support.releases import FORMAT_1
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7
 
 from ringhold import DuplicateValue, RequestOutcome, RingholdError
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -20,6 +28,10 @@ MONTH_S = 30 * 24 * 3600
 
 SOURCES = pytest.mark.parametrize("source", [unpack_cluster, pytest.param(write_cluster, marks=pytest.mark.exhaustive)])
 EACH_ENGINE = pytest.mark.parametrize("engine", ["rocksdb", pytest.param("sqlite", marks=pytest.mark.exhaustive)])
+
+
+def stored(release, level, engine, *marks):
+    return pytest.param(release, level, engine, marks=marks, id=f"{FIXTURE_NAMES[release]}-{engine}")
 
 
 def with_own_secrets(nodes):
@@ -31,7 +43,7 @@ def with_own_secrets(nodes):
 @EACH_ENGINE
 def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
     """Records are as they were, no version returns, and no request is applied again."""
-    cluster = source(tmp_path, 1, engine)
+    cluster = source(tmp_path, FORMAT_1, engine)
     assert cluster.has_log_tails()
     assert upgrade("--yes", *cluster.directories) == 0
     with running_nodes(with_own_secrets(cluster.nodes(3))) as nodes, cluster.client(nodes) as client:
@@ -50,7 +62,7 @@ def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
 @EACH_ENGINE
 def test_format_2_is_served(source, engine, tmp_path):
     """Records, TTLs, typed indexes, users and tokens need no conversion."""
-    cluster = source(tmp_path, 2, engine)
+    cluster = source(tmp_path, FORMAT_2, engine)
     assert cluster.has_log_tails()
     nodes = cluster.nodes(3)
     with running_nodes(nodes), cluster.client(nodes) as client, cluster.client(nodes, "shop") as shop:
@@ -66,30 +78,35 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 @SOURCES
 @pytest.mark.parametrize(
-    ("version", "stored_level", "engine"),
+    ("release", "stored_level", "engine"),
     [
-        # CI opens each format, and the latest on both engines.
-        pytest.param(3, 2, "rocksdb", marks=pytest.mark.exhaustive),
-        pytest.param(3, 2, "sqlite", marks=pytest.mark.long),
-        pytest.param(4, 3, "rocksdb", marks=pytest.mark.long),
-        pytest.param(4, 3, "sqlite", marks=pytest.mark.exhaustive),
-        pytest.param(5, 4, "rocksdb", marks=pytest.mark.exhaustive),
-        pytest.param(5, 4, "sqlite", marks=pytest.mark.long),
-        pytest.param(6, 5, "rocksdb", marks=pytest.mark.long),
-        pytest.param(6, 5, "sqlite", marks=pytest.mark.exhaustive),
-        (7, 6, "rocksdb"),
-        pytest.param(7, 6, "sqlite", marks=pytest.mark.long),
+        # CI opens each format, and the directories of the previous release on both engines.
+        stored(FORMAT_3, 2, "rocksdb", pytest.mark.exhaustive),
+        stored(FORMAT_3, 2, "sqlite", pytest.mark.long),
+        stored(FORMAT_4, 3, "rocksdb", pytest.mark.long),
+        stored(FORMAT_4, 3, "sqlite", pytest.mark.exhaustive),
+        stored(FORMAT_5, 4, "rocksdb", pytest.mark.exhaustive),
+        stored(FORMAT_5, 4, "sqlite", pytest.mark.long),
+        stored(FORMAT_6, 5, "rocksdb", pytest.mark.long),
+        stored(FORMAT_6, 5, "sqlite", pytest.mark.exhaustive),
+        stored(FORMAT_7, 6, "rocksdb", pytest.mark.exhaustive),
+        stored(FORMAT_7, 6, "sqlite", pytest.mark.exhaustive),
+        stored(RELEASE_0_7, 6, "rocksdb"),
+        stored(RELEASE_0_7, 6, "sqlite", pytest.mark.long),
     ],
 )
-def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
-    """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""
-    cluster = source(tmp_path, version, engine)
+def test_later_formats_are_served_before_and_after_the_level_is_raised(release, stored_level, source, engine, tmp_path):
+    """Declared indexes keep their entries and claims, a scrub agrees with them, and no request is applied again."""
+    cluster = source(tmp_path, release, engine)
     assert cluster.has_log_tails()
     nodes, token = cluster.nodes(3), tmp_path / "token"
     token.write_text(cluster.notes["tokens"]["root"])
     with running_nodes(nodes), cluster.client(nodes) as client:
         for level in sorted({stored_level, FEATURE_LEVEL}):
             assert client.admin.status().feature_level == level
+            if release == RELEASE_0_7:  # log time stood still in the fixture, so its outcomes have not expired
+                repeated = increment_with_ids(client, nodes[0].grpc, cluster.notes["tokens"]["root"])
+                assert repeated == cluster.notes["numbers"] == [1] * 16
             cluster.assert_is_served(nodes)
             assert [match.key for match in client.find("by_tag", ("b", 50))] == [b"member/%d" % n for n in range(4)]
             with pytest.raises(DuplicateValue) as refusal:
@@ -110,7 +127,7 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(version, 
 @pytest.mark.parametrize("command", ["serve", "serve with seeds", "dev", "recover"])
 def test_the_refusal_of_format_1_names_the_upgrade(command, tmp_path):
     """It comes before the complaint about the cluster secret, which the upgrade creates."""
-    unpack_cluster(tmp_path, 1, "sqlite")
+    unpack_cluster(tmp_path, FORMAT_1, "sqlite")
     grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
     serve = ["serve", "--data-dir", str(tmp_path / "node-1"), "--grpc", grpc, "--http", http]
     arguments = {
@@ -130,7 +147,7 @@ def test_the_refusal_of_format_1_names_the_upgrade(command, tmp_path):
 def test_the_earlier_release_serves_a_reverted_cluster(engine, tmp_path):
     """The way back also works after the upgraded cluster has run."""
     FORMAT_1.unpack()
-    cluster = unpack_cluster(tmp_path, 1, engine)
+    cluster = unpack_cluster(tmp_path, FORMAT_1, engine)
     assert upgrade("--yes", tmp_path) == 0
     with running_nodes(cluster.nodes(3)) as nodes, cluster.client(nodes) as client:
         client.set("user/1", "lost by the revert")
@@ -143,7 +160,7 @@ def test_the_earlier_release_serves_a_reverted_cluster(engine, tmp_path):
 @pytest.mark.exhaustive
 def test_a_missing_node_joins_again_and_gets_its_data(tmp_path):
     """The upgraded replicas have no log, so the new node must get snapshots. It then serves without the others."""
-    cluster = unpack_cluster(tmp_path, 1, "sqlite")
+    cluster = unpack_cluster(tmp_path, FORMAT_1, "sqlite")
     (tmp_path / "node-3").rename(tmp_path / "dead")
     assert upgrade("--yes", tmp_path) == 0
     with running_nodes(cluster.nodes(3)) as nodes, cluster.client(nodes) as client:
