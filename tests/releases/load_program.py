@@ -1,7 +1,7 @@
-"""Puts load on a cluster with the Python client of an earlier release, and checks every result.
+"""Puts load on a cluster with the Python client of any release, and checks every result.
 
 Its arguments and output are those of the mode `load` in support/stock_clients.py. A failed call or a wrong result
-ends the program with a traceback.
+ends the program with a traceback. The mode `patient` is for tests that delay responses.
 """
 
 import os
@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from ringhold import Client
 
 WORKERS = 2
+TIMEOUTS_S = {"load": 10, "patient": 120}
 
 
 def transfer(txn, name):
@@ -40,11 +41,12 @@ def wait_for_end_of_input(ended):
     ended.set()
 
 
-def main(endpoints, _service_config, _mode, pause_ms):
+def main(endpoints, _service_config, mode, pause_ms):
     ended = threading.Event()
     threading.Thread(target=wait_for_end_of_input, args=[ended], daemon=True).start()
-    with Client(endpoints.split(","), timeout=10) as client, ThreadPoolExecutor(WORKERS) as pool:
-        workers = [pool.submit(work, client, f"earlier-{number}", int(pause_ms), ended) for number in range(WORKERS)]
+    with Client(endpoints.split(","), timeout=TIMEOUTS_S[mode]) as client, ThreadPoolExecutor(WORKERS) as pool:
+        names = [f"program-{os.getpid()}-{number}" for number in range(WORKERS)]
+        workers = [pool.submit(work, client, name, int(pause_ms), ended) for name in names]
         for worker in workers:
             worker.add_done_callback(lambda _: ended.set())
         for worker in workers:

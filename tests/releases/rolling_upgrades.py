@@ -1,8 +1,17 @@
 """The steps of a rolling upgrade under load, in which each new feature is right or refused (P14)."""
 
+import sys
+from pathlib import Path
+
 from support.nodes import run_ringhold
 
 from ringhold import Client, InvalidRequest, Unsupported
+
+
+def load_program(release):
+    """The command that runs load_program.py with the client of a release, or of this one for None."""
+    variables = [f"{name}={value}" for name, value in release.environment.items()] if release else []
+    return ["env", *variables, sys.executable, "-P", str(Path(__file__).with_name("load_program.py"))]
 
 
 def replace_nodes(cluster, release):

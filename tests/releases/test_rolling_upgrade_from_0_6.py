@@ -1,20 +1,17 @@
 """The rolling upgrade from 0.6.0, under load from both releases of the Python client and from plain stubs (P14)."""
 
-import sys
 import time
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
-from releases.rolling_upgrades import replace_nodes, run_command
+from releases.rolling_upgrades import load_program, replace_nodes, run_command
 from support.changing_cluster import changing_cluster
 from support.nodes import wait_until
 from support.releases import FORMAT_7
 from support.stock_clients import GUIDE_CONFIG, PLAIN_STUBS, ClientProcess, StockClient, summarize
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
-TESTS = Path(__file__).parents[1]
 PAUSE_MS = 200
 CANCELLED_BY_GRPCIO = (1, "CANCELLED")
 """The code and the message. The current server has another message."""
@@ -47,15 +44,13 @@ def is_failed_by(call, stops):
 @pytest.mark.timeout(900)
 def test_nodes_of_0_6_are_upgraded_one_by_one_and_can_go_back(tmp_path):
     """No call fails, but for the exception in upgrade.md. The history is linearizable, and the replicas stay equal."""
-    variables = [f"{name}={value}" for name, value in FORMAT_7.environment.items()]
-    earlier_client = ["env", *variables, sys.executable, "-P", str(TESTS / "releases" / "load_program.py")]
     with (
         changing_cluster(tmp_path, 3, "--partitions", "8", release=FORMAT_7, pace=0.5) as cluster,
         ExitStack() as processes,
     ):
         stock = start("plain stubs", PLAIN_STUBS, cluster, tmp_path)
         processes.callback(stock.kill)
-        earlier = start("client of 0.6.0", earlier_client, cluster, tmp_path)
+        earlier = start("client of 0.6.0", load_program(FORMAT_7), cluster, tmp_path)
         processes.callback(earlier.kill)
 
         wait_for_calls(stock, earlier)
