@@ -233,7 +233,9 @@ UPGRADE_TESTS := tests/releases/test_stopped_clusters.py tests/cluster/test_roll
 	tests/cluster/test_upgrade_from_level_2.py tests/releases/test_rolling_upgrade_from_0_3.py \
 	tests/releases/test_rolling_upgrade_from_0_4.py tests/releases/test_rolling_upgrade_from_0_5.py \
 	tests/releases/test_rolling_upgrade_from_0_6.py tests/releases/test_other_clients.py \
-	tests/releases/test_clients_of_0_3.py
+	tests/releases/test_clients_of_0_3.py tests/releases/test_rolling_upgrade_from_0_7.py \
+	tests/releases/test_backups_upgrade.py tests/releases/test_page_tokens.py \
+	tests/releases/test_local_directory_upgrade.py tests/releases/test_copies_between_nodes.py
 # Hosts x nodes on each.
 LARGE_CLUSTERS := 4x3 8x3
 

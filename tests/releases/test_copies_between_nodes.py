@@ -11,7 +11,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import FORMAT_4, FORMAT_5
+from support.releases import FORMAT_4, FORMAT_5, RELEASE_0_7
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -76,8 +76,10 @@ def check_copy(source, target, records):
 @pytest.mark.parametrize(
     "releases",
     [
-        pytest.param((FORMAT_4, None), id="from"),
-        pytest.param((None, FORMAT_4), id="to"),
+        pytest.param((RELEASE_0_7, None), id="from"),
+        pytest.param((None, RELEASE_0_7), id="to", marks=pytest.mark.exhaustive),
+        pytest.param((FORMAT_4, None), id="from-format-4", marks=pytest.mark.exhaustive),
+        pytest.param((None, FORMAT_4), id="to-format-4", marks=pytest.mark.exhaustive),
         pytest.param((FORMAT_5, None), id="from-format-5", marks=pytest.mark.exhaustive),
         pytest.param((None, FORMAT_5), id="to-format-5", marks=pytest.mark.exhaustive),
     ],
@@ -85,8 +87,9 @@ def check_copy(source, target, records):
 def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
     """While a client writes."""
     source, target = source_and_target(tmp_path)
-    found_with(releases[0] or releases[1], source)
     source.release, target.release = releases
+    if target.release:
+        found_with(target.release, source)
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=4) as records:
             stack.enter_context(running_nodes([target]))

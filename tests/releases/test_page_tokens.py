@@ -1,4 +1,4 @@
-"""Gateways of 0.3.0 and of this release continue each other's pages, and old tokens outlast the upgrade (P14, P15)."""
+"""Gateways of two releases continue each other's pages, and old tokens outlast the upgrade (P14, P15)."""
 
 import json
 from copy import copy
@@ -7,7 +7,7 @@ from itertools import cycle
 import grpc
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.releases import FORMAT_4
+from support.releases import FORMAT_4, RELEASE_0_7
 
 from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
@@ -79,10 +79,13 @@ def upgrade(node):
     node.wait_until_ready()
 
 
-def test_tokens_pass_between_the_releases(tmp_path):
+@pytest.mark.parametrize(
+    "release", [pytest.param(FORMAT_4, marks=pytest.mark.exhaustive), RELEASE_0_7], ids=["0.3.0", "0.7.0"]
+)
+def test_tokens_pass_between_the_releases(release, tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.environment = new.environment = LIMITS
-    old.release = FORMAT_4
+    old.release = release
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
         client.create_index("by_n", fields=["n"])
         client.batch([Set(f"{at}/{n}", json.dumps({"n": n, "odd": n % 2})) for at in "abcd" for n in range(RECORDS)])
@@ -93,8 +96,9 @@ def test_tokens_pass_between_the_releases(tmp_path):
         for node in nodes:
             with Client([node.grpc], timeout=60) as own:
                 assert len(list(own.query(**CRITERIA, page_size=3))) == RECORDS
-                with pytest.raises(Unsupported):
-                    own.query(**CRITERIA).delete()
+                if release == FORMAT_4:
+                    with pytest.raises(Unsupported):
+                        own.query(**CRITERIA).delete()
 
         begun = [(each, send(old, each)) for each in (*READS, *changes(b"d/"))]
         upgrade(old)

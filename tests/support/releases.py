@@ -72,4 +72,4 @@ FORMAT_5 = Release("92a996a7")
 FORMAT_6 = Release("c85c308d")
 FORMAT_7 = Release("08f4f229")
 RELEASE_0_7 = Release("154a3ddc")
-"""It has the same storage format as 0.6.0."""
+"""The previous release. It has the same storage format and feature level as 0.6.0."""

@@ -1,4 +1,4 @@
-"""One cluster from the Helm chart, which begins as version 0.6.0, under the runbooks that change it while it serves."""
+"""One cluster from the Helm chart, which begins as version 0.7.0, under the runbooks that change it while it serves."""
 
 import json
 
@@ -6,7 +6,7 @@ import pytest
 from external.kubernetes.images import build_image, check_out
 from external.kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
 from external.kubernetes.places import REPOSITORY
-from support.releases import FORMAT_3, FORMAT_7
+from support.releases import FORMAT_3, RELEASE_0_7
 
 from ringhold.node.datadir.directory import IDENTITY_FILE, parse_identity
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -29,7 +29,7 @@ def install(store, release):
 
 @pytest.fixture(scope="module")
 def store(new_namespace):
-    return install(new_namespace("maintenance"), FORMAT_7)
+    return install(new_namespace("maintenance"), RELEASE_0_7)
 
 
 def volume_gib(store):
@@ -52,7 +52,7 @@ def check_upgrade(store, image):
 
 
 def test_upgrade_from_the_last_release(store, image):
-    assert store.versions_and_level() == ({"0.6.0"}, 6)
+    assert store.versions_and_level() == ({"0.7.0"}, 6)
     check_upgrade(store, image)
 
 

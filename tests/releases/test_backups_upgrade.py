@@ -1,9 +1,9 @@
-"""Backups and restore points cross the upgrade from 0.4.0 in both directions (P14)."""
+"""Backups and restore points cross an upgrade in both directions (P14)."""
 
 import pytest
 from support.backups import assert_same_records, fill, index_contents
 from support.nodes import node_processes, run_ringhold, running_nodes
-from support.releases import FORMAT_5
+from support.releases import FORMAT_5, RELEASE_0_7
 from support.standby_pair import KEY, moment
 
 from ringhold import Client
@@ -34,14 +34,14 @@ archiver.store_point()
 RESTORE = "assert backup.run_restore(client, backup.plan_restore(client, destination)).is_complete"
 
 
-def old_node(folder):
+def old_node(release, folder):
     (node,) = node_processes(folder, 1, ["--partitions", "2"])
-    node.release = FORMAT_5
+    node.release = release
     return node
 
 
-def run_old(program, node, destination):
-    ended = FORMAT_5.python("-P", "-c", CONNECT + program, node.grpc, str(destination))
+def run_old(release, program, node, destination):
+    ended = release.python("-P", "-c", CONNECT + program, node.grpc, str(destination))
     assert ended.returncode == 0, ended.stderr
 
 
@@ -55,24 +55,27 @@ def assert_has(client, contents, *, with_versions):
     assert index_contents(client) == entries
 
 
-def test_its_chain_and_its_points_are_continued_and_restored(tmp_path):
-    """A new cluster of 0.4.0 restores the increment that this version adds before `cluster upgrade`."""
+@pytest.mark.parametrize(
+    "release", [pytest.param(FORMAT_5, marks=pytest.mark.exhaustive), RELEASE_0_7], ids=["0.4.0", "0.7.0"]
+)
+def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(release, tmp_path):
+    """A new cluster of the release restores the increment that this version adds before `cluster upgrade`."""
     destination = backup.BackupDestination(tmp_path / "backups", KEY)
-    with running_nodes([old_node(tmp_path / "upgraded")]) as (node,), Client(node.grpc, timeout=60) as client:
+    with running_nodes([old_node(release, tmp_path / "upgraded")]) as (node,), Client(node.grpc, timeout=60) as client:
         fill(client, 12)
-        run_old(ARCHIVE, node, destination)
+        run_old(release, ARCHIVE, node, destination)
         old_point, at_old_point = next(iter(newest_points(destination))), contents_of(client)
 
         assert node.terminate() == 0
         node.release = None
         node.start()
         node.wait_until_ready()
-        client.set("user/at level 4", '{"age": 71}')
+        client.set("user/at the old level", '{"age": 71}')
         backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
-        at_level_4 = contents_of(client)
+        at_old_level = contents_of(client)
 
         assert run_ringhold("cluster", "upgrade", "--endpoints", node.grpc).returncode == 0
-        client.set("user/at level 5", '{"age": 72}')
+        client.set("user/at the new level", '{"age": 72}')
         archiver = Archiver(
             client=client, destination=destination, options=backup.FollowOptions(), events=backup.BackupEvents()
         )
@@ -85,6 +88,6 @@ def test_its_chain_and_its_points_are_continued_and_restored(tmp_path):
             assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
             assert_has(client, contents, with_versions=False)
 
-    with running_nodes([old_node(tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
-        run_old(RESTORE, node, destination)
-        assert_has(client, at_level_4, with_versions=True)
+    with running_nodes([old_node(release, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
+        run_old(release, RESTORE, node, destination)
+        assert_has(client, at_old_level, with_versions=True)
