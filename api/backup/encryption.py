@@ -41,7 +41,7 @@ class BackupKey:
         if re.fullmatch(r"[0-9a-fA-F]{64}", digits):
             return cls(bytes.fromhex(digits))
         if re.fullmatch(r"[A-Za-z0-9+/_-]{43}=", digits):
-            return cls(b64decode(digits, altchars=b"-_"))
+            return cls(b64decode(digits.replace("-", "+").replace("_", "/")))
         raise InvalidBackupOptions(
             f"{path} is not a key file, which has 64 hexadecimal digits or 44 characters of Base64: {HOW_TO_MAKE}"
         )
