@@ -1,4 +1,7 @@
-"""A pytest plugin that keeps collection cheap. Compiling a test file costs more than running most of its tests."""
+"""A pytest plugin for the tiers: it applies the marker `ci_variants`, and keeps collection cheap.
+
+Compiling a test file costs more than running most of its tests.
+"""
 
 import fcntl
 import re
@@ -8,7 +11,7 @@ from pathlib import Path
 import pytest
 
 QUICK_TIER = "not long and not exhaustive"
-MARKED_MODULE = re.compile(r"^pytestmark = .*pytest\.mark\.(long|exhaustive)\b", re.MULTILINE)
+MARKED_MODULE = re.compile(r"^pytestmark = (\[\n)?.*pytest\.mark\.(long|exhaustive)\b", re.MULTILINE)
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -28,3 +31,24 @@ def pytest_make_collect_report(
     with collector.path.open() as source:
         fcntl.flock(source, fcntl.LOCK_EX)
         return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, object, object]:
+    made = yield
+    if isinstance(made, list) and made:  # all variants of one test function
+        mark_further_variants(made)
+    return made
+
+
+def mark_further_variants(variants: list[pytest.Function]) -> None:
+    """Marks as exhaustive the variants that `ci_variants` does not name."""
+    marker = variants[0].get_closest_marker("ci_variants")
+    if marker is None:
+        return
+    # Otherwise a renamed parameter would take the whole test out of CI unnoticed.
+    if unknown := set(marker.args) - {variant.callspec.id for variant in variants}:
+        raise ValueError(f"{variants[0].originalname} has no variants with the IDs {sorted(unknown)}")
+    for variant in variants:
+        if variant.callspec.id not in marker.args:
+            variant.add_marker(pytest.mark.exhaustive)

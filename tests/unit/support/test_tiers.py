@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from support import tiers
 from support.tiers import QUICK_TIER
 
 SLOW_FILE = """
@@ -31,6 +32,22 @@ def test_only_the_quick_tier_skips_the_import_of_a_long_file(run):
     run("-m", QUICK_TIER).assert_outcomes(passed=1)
     assert not Path("imported").exists()
     run("-m", "").assert_outcomes(passed=2)
+
+
+@pytest.mark.parametrize(("named", "outcomes"), [("b", {"passed": 1, "deselected": 2}), ("renamed", {"errors": 1})])
+def test_ci_runs_only_the_named_variants(pytester, named, outcomes):
+    pytester.makeini("[pytest]\nmarkers =\n ci_variants\n exhaustive")
+    pytester.makepyfile(
+        f"""
+        import pytest
+        @pytest.mark.ci_variants("{named}")
+        @pytest.mark.parametrize("letter", "abc")
+        def test_letter(letter):
+            assert letter == "b"
+        """
+    )
+    ended = pytester.runpytest_inprocess("--disable-plugin-autoload", "-m", "not exhaustive", plugins=[tiers])
+    ended.assert_outcomes(**outcomes)
 
 
 @pytest.mark.long
