@@ -21,9 +21,9 @@ pytestmark = pytest.mark.filterwarnings(
 
 SEEDS = range(30)
 SEEDS_BY_TIER = [
-    *SEEDS[:2],
-    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[2:]),
-    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(30, 130)),
+    1,
+    *(pytest.param(seed, marks=pytest.mark.long) for seed in SEEDS[2:10]),
+    *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in (0, *range(10, 130))),
 ]
 
 LIKELY_SEEDS = {
@@ -60,7 +60,7 @@ def test_results_are_those_of_the_model(seed: int) -> None:
     assert not run.problem, shrunk(run).describe()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_each_method_is_driven_or_left_out_with_a_reason() -> None:
     """A new method needs a call in the model test, or a reason why it has none."""
     served = {name for seed in SEEDS for name in cached_run(seed).served}

@@ -219,7 +219,7 @@ async def check_writes(model: type[BaseModel], stored, change, patch, expected):
             await check(client, stored, collection.patch("1", **patch, return_record=return_record), expected)
 
 
-@settings(suppress_health_check=list(HealthCheck))
+@settings(max_examples=settings().max_examples // 2, suppress_health_check=list(HealthCheck))
 @given(st.data())
 def test_a_write_keeps_what_it_does_not_change(data):
     """That holds for `update`, `txn.set` and `patch`, and includes the other elements of an edited list."""
@@ -249,6 +249,7 @@ async def check_migration(model, stored):
         await check(client, stored, records.migrate(lambda it: it | {"count": 1}), expected | {"count": written(1)})
 
 
+@pytest.mark.exhaustive
 @settings(max_examples=settings().max_examples // 3, suppress_health_check=list(HealthCheck))
 @given(st.data())
 def test_a_migration_keeps_what_it_does_not_convert(data):

@@ -261,7 +261,7 @@ def nothing(*_: object) -> bool:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(16), pytest.param(range(16, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
+    "seeds", [range(6), pytest.param(range(6, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
 )
 @pytest.mark.timeout(900)
 def test_a_faulty_member_loses_no_write(seeds: range) -> None:
@@ -271,7 +271,7 @@ def test_a_faulty_member_loses_no_write(seeds: range) -> None:
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(12), pytest.param(range(12, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
+    "seeds", [range(5), pytest.param(range(5, 224), marks=pytest.mark.exhaustive)], ids=["few", "many"]
 )
 @pytest.mark.timeout(900)
 def test_a_faulty_member_stops_no_node(seeds: range) -> None:

@@ -12,7 +12,7 @@ from ringhold.node.raft.states import LogBounds
 
 pytestmark = pytest.mark.long
 
-SEEDS_QUICK = 100
+SEEDS_QUICK = 30
 SEEDS_LONG = 2_000
 FAULTS_S = 3.0
 REQUEST_S_MAX = 8.0

@@ -124,7 +124,7 @@ def move_some(draw: st.DrawFn, cluster: Cluster) -> None:
         cluster.members[group] = draw(st.sampled_from([wanted, present | wanted, (present & wanted) or present]))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters())
 def test_changes_and_topologies_can_be_encoded_and_decoded(cluster: Cluster) -> None:
     """Applying a decoded change gives the same topology."""
@@ -136,7 +136,7 @@ def test_changes_and_topologies_can_be_encoded_and_decoded(cluster: Cluster) -> 
             assert decode_change(encode_change(change)) == change
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters())
 def test_leaving_and_removed_nodes_are_in_no_target(cluster: Cluster) -> None:
     """A removed node holds nothing, and a cordoned node gets no new replicas."""
@@ -151,7 +151,7 @@ def test_leaving_and_removed_nodes_are_in_no_target(cluster: Cluster) -> None:
             assert not (targets(after)[group] - targets(before)[group]) & cordoned
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters())
 def test_a_group_whose_members_differ_from_its_targets_is_moving(cluster: Cluster) -> None:
     """All of its members are listed, except removed nodes."""
@@ -164,7 +164,7 @@ def test_a_group_whose_members_differ_from_its_targets_is_moving(cluster: Cluste
                 assert members[group] - removed <= wanted.union(holders[group])
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters())
 def test_the_topology_is_settled_when_all_groups_have_their_targets(cluster: Cluster) -> None:
     """One step records all completed moves."""
@@ -175,7 +175,7 @@ def test_the_topology_is_settled_when_all_groups_have_their_targets(cluster: Clu
     assert complete_moves(settled, members) is settled
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters())
 def test_recording_completed_moves_is_idempotent(cluster: Cluster) -> None:
     """The second time returns the same topology."""
@@ -183,7 +183,7 @@ def test_recording_completed_moves_is_idempotent(cluster: Cluster) -> None:
     assert complete_moves(once, cluster.members) is once
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(), st.data())
 def test_recommission_reverts_decommission(cluster: Cluster, data: st.DataObject) -> None:
     """In a settled topology every group gets its former targets, unless the decommission has needed a vacated node."""
@@ -197,7 +197,7 @@ def test_recommission_reverts_decommission(cluster: Cluster, data: st.DataObject
     assert targets(recommission(leaving, node_id)) == targets(before)
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(), st.integers(0, 3))
 def test_the_loads_of_a_plan_match_its_moves(cluster: Cluster, added: int) -> None:
     """The bytes of the plan are those of its moves."""

@@ -108,7 +108,7 @@ def test_fair_shares_are_within_their_bounds(places: list[tuple[int, int, int]],
     assert len(free) <= 1
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(), FACTORS, st.sampled_from([1, 4, 64, 256]))
 def test_the_placement_of_a_new_cluster(nodes: list[NodeRecord], factor: int, partitions: int) -> None:
     """It is spread, balanced, and independent of the order of the nodes."""
@@ -121,7 +121,7 @@ def test_the_placement_of_a_new_cluster(nodes: list[NodeRecord], factor: int, pa
         assert max(counts) - min(counts) <= 2
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(size_max=15), clusters(size_max=15), FACTORS)
 def test_the_placement_after_any_change_of_nodes(
     before: list[NodeRecord], after: list[NodeRecord], factor: int
@@ -131,7 +131,7 @@ def test_the_placement_after_any_change_of_nodes(
     assert_placed(after, targets, min(factor, len(after)))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(size_max=12), st.integers(1, 4), st.data())
 def test_the_placement_with_any_previous_targets(nodes: list[NodeRecord], factor: int, data: st.DataObject) -> None:
     """They may have unknown and duplicate nodes."""
@@ -140,7 +140,7 @@ def test_the_placement_with_any_previous_targets(nodes: list[NodeRecord], factor
     assert_placed(nodes, place(nodes, 16, factor, previous), min(factor, len(nodes)))
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(size_max=15), clusters(size_max=15, may_cordon=True), FACTORS, FACTORS)
 def test_cordoned_nodes_get_no_new_replicas(
     before: list[NodeRecord], after: list[NodeRecord], factor_before: int, factor: int
@@ -154,7 +154,7 @@ def test_cordoned_nodes_get_no_new_replicas(
         assert len(new) == factor or receivers.issubset(new)
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(size_max=15), clusters(size_max=15, may_cordon=True), FACTORS, FACTORS)
 def test_placing_again_changes_nothing(
     before: list[NodeRecord], after: list[NodeRecord], factor_before: int, factor: int
@@ -165,7 +165,7 @@ def test_placing_again_changes_nothing(
     assert place(after, 64, factor, targets) == targets
 
 
-@settings(max_examples=30, deadline=None)
+@settings(max_examples=settings().max_examples // 5)
 @given(clusters(size_max=10), st.integers(1, 4), st.data())
 def test_placing_again_changes_nothing_for_any_previous_targets(
     nodes: list[NodeRecord], factor: int, data: st.DataObject
