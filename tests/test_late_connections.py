@@ -41,7 +41,7 @@ gc.collect()
 """
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_stopping_node_prints_no_traceback() -> None:
     """It runs in another process, because this one has a patched event loop."""
     ended = subprocess.run([sys.executable, "-P", "-c", STOPPING_NODE], capture_output=True, text=True, check=False)

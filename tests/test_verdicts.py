@@ -126,6 +126,7 @@ def suite(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> pytest.
     return pytester
 
 
+@pytest.mark.exhaustive
 def test_only_a_starved_wait_is_rerun(suite: pytest.Pytester) -> None:
     """Of tests that fail once, only those pass whose one failure is a starved wait. The summary has the evidence."""
     suite.makepyfile(FAIL_ONCE)
@@ -139,6 +140,7 @@ def test_only_a_starved_wait_is_rerun(suite: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(["RERUN *::test_starved", "*Starved: *a busy process got 10% of a core: the start"])
 
 
+@pytest.mark.exhaustive
 def test_no_test_declares_itself_flaky(suite: pytest.Pytester) -> None:
     """The marker would rerun any failure."""
     suite.makepyfile("import pytest\n@pytest.mark.flaky\ndef test_it(): pass")

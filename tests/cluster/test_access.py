@@ -99,6 +99,7 @@ def test_both_fronts_refuse_each_method_alike(front: NodeFront, nodes: Sequence[
     assert {reasons[f"ringhold.v1.KV/{name}"] for name in ("Get", "Set", "Scan")} == {"PERMISSION_DENIED"}
 
 
+@pytest.mark.ci_variants("direct")
 def test_rules_hold_on_every_node_when_the_change_returns(
     front: NodeFront, nodes: Sequence[NodeProcess], root: str
 ) -> None:
@@ -136,6 +137,7 @@ def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequen
         assert client.whoami().grants == (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))
 
 
+@pytest.mark.ci_variants("grpc")
 def test_metrics_need_a_right(nodes: Sequence[NodeProcess], root: str) -> None:
     """Health checks do not."""
 
@@ -176,6 +178,7 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
                 client.admin.status()
 
 
+@pytest.mark.ci_variants("grpc")
 def test_an_index_needs_rights_for_its_name_and_its_records(
     front: NodeFront, nodes: Sequence[NodeProcess], root: str
 ) -> None:
@@ -207,6 +210,7 @@ def test_an_index_needs_rights_for_its_name_and_its_records(
         wait_until(is_audited, f"the audit log has {method}")
 
 
+@pytest.mark.ci_variants("grpc")
 def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -> None:
     """It allows reading an instant and nothing else. Administrators are not told of it, for earlier clients."""
     with Client([nodes[0].grpc], token=root, timeout=60) as admin:
@@ -236,6 +240,7 @@ def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -
     wait_until(is_audited, "the audit log has the backup")
 
 
+@pytest.mark.ci_variants("grpc")
 def test_a_patch_by_filter_needs_both_rights_for_its_whole_prefix(nodes: Sequence[NodeProcess], root: str) -> None:
     """Its tokens, which contain keys, are encrypted."""
     with Client([nodes[0].grpc], token=root) as admin:

@@ -16,6 +16,7 @@ def move(node: NodeProcess, host: str) -> None:
     node.grpc, node.http = (f"{host}:{port}" for port in free_ports(2))
 
 
+@pytest.mark.exhaustive
 def test_a_node_comes_back_at_another_address(three: Sequence[NodeProcess]) -> None:
     """A pod keeps its volume but gets another IP address. The other nodes find it, although no seed has the address."""
     write_records(three, b"v")

@@ -12,7 +12,7 @@ from ringhold import ClusterMismatch
 from ringhold.integrations.process_clients import process_connection
 from ringhold.testing import LocalCluster
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def replace(cluster):
@@ -61,7 +61,6 @@ def test_endpoints_of_two_clusters(ringhold_cluster, ringhold_client):
         assert (ringhold_client.count(), other_client.count()) == (0, 0)
 
 
-@pytest.mark.exhaustive
 def test_a_cluster_that_is_recovered_from_one_node(tmp_path):
     """The two lost nodes are still among the endpoints."""
     with LocalCluster(3, parent_dir=tmp_path) as cluster:

@@ -237,6 +237,7 @@ def test_records_with_many_derived_entries_are_all_restored(client, tmp_path):
     assert (counts.records, counts.rejected, client.count(prefix="{wide}")) == (40, 0, 40)
 
 
+@pytest.mark.ci_variants("manifest")
 @pytest.mark.parametrize("damaged", ["manifest", "00003-000000.chunk"])
 def test_no_increment_builds_on_damage(client, run, tmp_path, damaged):
     """The command says so, and makes a full backup."""
@@ -324,12 +325,14 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
     assert lines(file.read_text()) == expected
 
 
+@pytest.mark.exhaustive
 def test_the_runbook(target, tmp_path):
     """Each command of the restore prints what the page says."""
     shutil.copytree(FIXTURE, tmp_path, dirs_exist_ok=True)
     check_transcript(ROOT / "docs" / "operate" / "backup.md", target, tmp_path)
 
 
+@pytest.mark.exhaustive
 def test_no_hole_while_a_node_dies_and_another_joins(tmp_path):
     """A writer sets key 1, then key 2, and so on. Each backup has the first of these, up to its start at least."""
     nodes = node_processes(tmp_path / "cluster", 3, ["--partitions", "8"])

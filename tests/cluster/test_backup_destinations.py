@@ -49,6 +49,7 @@ def key_option(folder, digit):
     return "--key-file", str(folder / digit)
 
 
+@pytest.mark.ci_variants("this version")
 @pytest.mark.parametrize("writer", ["this version", "0.2.0"])
 def test_an_empty_cluster_displaces_no_backup(shared_one, reinstalled, run, tmp_path, writer):
     """Each command must be told, and `create` only once."""
@@ -82,6 +83,7 @@ def test_writes_do_not_make_a_new_cluster_the_owner_of_backups_without_an_id(run
             assert (refused.code, "--new-cluster" in refused.err) == (1, True), refused.err
 
 
+@pytest.mark.exhaustive
 def test_a_chain_of_version_0_2_goes_on(shared_one, run, tmp_path):
     """That release reads the new increment, and its backups are pruned as the cluster's own."""
     old = by_release("create", tmp_path, "--endpoints", shared_one.grpc)

@@ -50,6 +50,7 @@ def test_the_open_loop_sends_what_is_due(ringhold: RunCommand) -> None:
     assert ended.out.split(b"\t")[:3] == [b"read", b"20", b"0"]
 
 
+@pytest.mark.exhaustive
 def test_ctrl_c_prints_the_result_and_deletes_the_records(shared_one: NodeProcess) -> None:
     """The table fits 80 columns."""
     arguments = ["bench", "f", *SMALL, "--rate=50", "--duration=1h", "--prefix=own/", f"--endpoints={shared_one.grpc}"]

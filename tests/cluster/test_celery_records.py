@@ -14,6 +14,8 @@ from support.nodes import wait_until
 from ringhold import Client, InDoubt
 from ringhold.testing import LocalCluster
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 CHORD = "celery-taskset-meta-{id}/"
 
@@ -55,7 +57,6 @@ def keys(client, prefix=""):
     return [key.decode().removeprefix(prefix) for key in client.scan(prefix=prefix, keys_only=True)]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("size", [MIB // 2, 2 * MIB])
 def test_large_records_are_whole_and_leave_nothing(app, ringhold_client, size):
     """Arguments, children, exceptions and tracebacks come back. Their chunks end with their record."""
@@ -76,7 +77,6 @@ def test_large_records_are_whole_and_leave_nothing(app, ringhold_client, size):
     assert keys(ringhold_client) == []
 
 
-@pytest.mark.long
 def test_a_reader_meets_a_writer(ringhold_client):
     """If the chunks of the record that it has read are gone, it gets the new content."""
     from ringhold.integrations.celery.chunks import MARK, LargeRecord
@@ -98,7 +98,6 @@ def test_a_cluster_with_a_low_limit(app):
         assert bodies(app) == [[app.backend.get_result(only.id)]] == [["x" * 20_000]]
 
 
-@pytest.mark.long
 def test_a_failure_above_the_limit_is_shortened(app):
     """A success above it raises, which makes Celery report a failure. Neither task nor chord stays PENDING."""
     app.conf.result_backend_transport_options = {"result_bytes_max": 65_536}
@@ -114,7 +113,6 @@ def test_a_failure_above_the_limit_is_shortened(app):
         assert "🙂" in str(result.result).partition("ValueError")[2]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("limit", [0, "1", None, 2**40])
 def test_a_wrong_limit(app, limit):
     """It is reported as a wrong setting."""
@@ -123,7 +121,6 @@ def test_a_wrong_limit(app, limit):
         app.backend.get_state("task")
 
 
-@pytest.mark.long
 def test_a_chord_lives_as_long_as_it_advances(app, ringhold_client):
     """A result renews the earlier ones and a nested header. The body does not need the tasks' own results."""
     inner = app.GroupResult("inner", [app.AsyncResult("task-1"), app.AsyncResult("task-2")])
@@ -142,7 +139,6 @@ def test_a_chord_lives_as_long_as_it_advances(app, ringhold_client):
     assert keys(ringhold_client, CHORD) == ["done"]
 
 
-@pytest.mark.long
 def test_a_chord_runs_again_after_it_has_expired(app, ringhold_client):
     """The results that have outlived its state do not count."""
     first, _ = header_of(app, 2)
@@ -153,7 +149,6 @@ def test_a_chord_runs_again_after_it_has_expired(app, ringhold_client):
     assert bodies(app) == [["new", "new"]]
 
 
-@pytest.mark.long
 def test_a_chord_of_0_2_0_goes_on(app, ringhold_client):
     """Its results are renewed, and its state gets no field that a worker of 0.2.0 would fail on."""
     ringhold_client.set(CHORD + "state", '{"size":3,"returned":1}', ttl=600)
@@ -185,7 +180,7 @@ class LossyClient(Client):
         return result
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_each_step_of_a_chord_is_repeated(app, ringhold_client):
     """With result_backend_always_retry, the body is sent once with all results, whichever answer is lost."""
     app.conf.result_backend_always_retry = True
@@ -204,7 +199,6 @@ def test_each_step_of_a_chord_is_repeated(app, ringhold_client):
     assert lost > 10
 
 
-@pytest.mark.long
 def test_a_failing_hook_does_not_end_the_retries(app, caplog):
     app.conf.result_backend_always_retry = True
     app.backend.on_backend_retryable_error = lambda _error: 1 / 0
@@ -218,7 +212,6 @@ def test_a_failing_hook_does_not_end_the_retries(app, caplog):
     assert "ZeroDivisionError" in caplog.text
 
 
-@pytest.mark.long
 def test_the_body_waits_for_a_full_broker(app, monkeypatch):
     """It is sent again after the pause of task_publish_retry_policy."""
     from amqp.exceptions import MessageNacked
@@ -240,6 +233,7 @@ def test_the_body_waits_for_a_full_broker(app, monkeypatch):
     assert bodies(app) == [[1]]
 
 
+@pytest.mark.exhaustive
 def test_a_task_ends_although_its_earlier_state_has_lost_chunks(app, ringhold_client):
     """Celery reads the earlier state before each write. After `ringhold recover`, some of its chunks may be gone."""
     (only,) = header_of(app, 1)
@@ -278,7 +272,6 @@ def test_a_cluster_that_is_restored_at_the_same_addresses(app, ringhold_cluster,
     assert bodies(app) == [[app.backend.get_result(first.id), 2]] == [[large, 2]]
 
 
-@pytest.mark.long
 def test_a_celery_without_the_private_hooks_is_named_in_a_warning(ringhold_cluster, monkeypatch, caplog):
     """Results are still stored, because `set` is Celery's public way."""
     from celery import Celery

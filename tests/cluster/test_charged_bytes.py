@@ -5,7 +5,7 @@ import pytest
 from ringhold import Grant, RateLimited, Right, Role
 from ringhold.testing import LocalCluster
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def test_a_small_request_is_charged_for_the_record_that_it_deletes() -> None:

@@ -93,6 +93,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Dev]:
         yield started
 
 
+@pytest.mark.exhaustive
 def test_dev_prints_its_endpoints(cluster: Dev) -> None:
     """`dev` prints one line with the endpoints. Each log line starts with the name of its node."""
     assert len(cluster.endpoints) == 3
@@ -100,6 +101,7 @@ def test_dev_prints_its_endpoints(cluster: Dev) -> None:
     assert {line.partition(" | ")[0] for line in lines} == {"node-1", "node-2", "node-3"}
 
 
+@pytest.mark.exhaustive
 def test_records_through_each_node(cluster: Dev) -> None:
     """A record that is set through one node can be read, found and deleted through the others."""
     one, two, three = ([endpoint] for endpoint in cluster.endpoints)
@@ -112,6 +114,7 @@ def test_records_through_each_node(cluster: Dev) -> None:
     assert (ended.returncode, ended.stdout, ended.stderr.count(b"\n")) == (3, b"", 1)
 
 
+@pytest.mark.exhaustive
 def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
     """All records of an imported file are found by their index, in order."""
     file = tmp_path / "rows.csv"
@@ -124,6 +127,7 @@ def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
     assert found == [f"row-{number:04}" for number in range(1, 1001, 2)]
 
 
+@pytest.mark.exhaustive
 def test_views_of_the_cluster(cluster: Dev) -> None:
     """`status`, `ring` and `explain` agree about the leaders, and the cluster is healthy."""
     wait_for_preferred_leaders(cluster.endpoints[0])
@@ -141,6 +145,7 @@ def test_views_of_the_cluster(cluster: Dev) -> None:
         assert all(f"node-{number}" in table for number in (1, 2, 3))
 
 
+@pytest.mark.exhaustive
 def test_rejected_requests(cluster: Dev) -> None:
     """A request that a node rejects gives one line on stderr and exit code 2."""
     for arguments in (
@@ -155,6 +160,7 @@ def test_rejected_requests(cluster: Dev) -> None:
         assert ended.stderr.startswith(b"ringhold: ")
 
 
+@pytest.mark.exhaustive
 def test_occupied_ports(cluster: Dev) -> None:
     """`dev` reports a port that is in use."""
     port = cluster.endpoints[0].rpartition(":")[2]
@@ -186,6 +192,7 @@ def test_dev_in_the_image(tmp_path: Path) -> None:
         assert ringhold("set", "k", "v", endpoints=started.endpoints).returncode == 0
 
 
+@pytest.mark.exhaustive
 def test_dev_survives_the_loss_of_a_node(tmp_path: Path) -> None:
     """If a node is killed, `dev` reports it, the others keep serving, and `health` reports a degraded cluster."""
     with dev(tmp_path) as started:
@@ -242,6 +249,7 @@ def test_serve_from_file_and_environment(tmp_path: Path) -> None:
     assert events[-1] == "node_stopped"
 
 
+@pytest.mark.exhaustive
 def test_the_terminal_is_closed(tmp_path: Path) -> None:
     """A node drains when its terminal is closed, although it can't log any longer."""
     (node,) = node_processes(tmp_path, 1)

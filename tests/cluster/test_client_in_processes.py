@@ -45,6 +45,7 @@ def run(environment: dict[str, str], program: str, *arguments: str, prefix: Sequ
     return process.returncode, printed, errors
 
 
+@pytest.mark.ci_variants("unused_and_used_clients", "threads_in_calls")
 @pytest.mark.parametrize(
     "function",
     [
@@ -68,6 +69,7 @@ def test_forks_with_the_variable_of_grpc(environment: dict[str, str], setting: s
     assert run(environment | {"GRPC_ENABLE_FORK_SUPPORT": setting}, "forks.py", function) == (0, "", "")
 
 
+@pytest.mark.ci_variants("handler_inside_of_the_lock_of_the_client", "everything_open_at_the_end")
 @pytest.mark.parametrize(
     "function",
     [
@@ -86,6 +88,7 @@ def test_signals_loops_and_the_end(environment: dict[str, str], function: str) -
     assert run(environment, "endings.py", function) == (0, "done\n", "")
 
 
+@pytest.mark.exhaustive
 def test_a_watch_and_a_lock_outlive_their_loop(environment: dict[str, str]) -> None:
     """The watch misses nothing. On a starved machine asyncio may log that a cancelled call has ended late."""
     code, printed, errors = run(environment, "endings.py", "watch_and_lock_in_several_loops")

@@ -172,6 +172,7 @@ async def test_concurrent_requests_with_one_id_are_applied_once(coalescing: Asyn
     assert record.create_version == record.version
 
 
+@pytest.mark.exhaustive
 async def test_large_values_do_not_affect_other_callers(coalescing: AsyncClient) -> None:
     """Requests of the maximum size, a larger one, and responses above the limit do not affect other callers."""
     sizes = [10, 60 * KIB, 70 * KIB, 1024 * KIB]
@@ -192,6 +193,7 @@ async def test_an_expired_anchor_does_not_affect_other_callers(coalescing: Async
     await noise
 
 
+@pytest.mark.exhaustive
 def test_threads_join_their_equalities(shared_three: Sequence[NodeProcess]) -> None:
     """Each finds what it has just written, with fewer requests than one to each leader."""
     index, threads, rounds = secrets.token_hex(4), 16, 10

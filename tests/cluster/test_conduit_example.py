@@ -9,7 +9,7 @@ import pytest
 
 from ringhold import Client
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "conduit"
 PASSWORD = "open sesame"

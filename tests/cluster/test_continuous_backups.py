@@ -169,6 +169,7 @@ def test_bad_files_are_named_before_anything_changes(pair):
     pair.copy()
 
 
+@pytest.mark.exhaustive
 def test_an_archiver_that_is_too_late_reports_the_gap(pair):
     """It makes an increment, with which the standby compares its records. A second archiver takes over."""
     first = pair.copy()
@@ -193,6 +194,7 @@ def test_an_archiver_that_is_too_late_reports_the_gap(pair):
     assert any("there is a gap" in each for each in pair.notes)
 
 
+@pytest.mark.exhaustive
 def test_a_point_that_takes_longer_than_the_lease_leaves_no_gap(pair, monkeypatch):
     """As the first one after a backup of hours. What is written meanwhile is in the next point."""
     first = pair.copy()
@@ -215,6 +217,7 @@ def test_a_point_that_takes_longer_than_the_lease_leaves_no_gap(pair, monkeypatc
     assert pair.copy().journal == first.journal
 
 
+@pytest.mark.exhaustive
 def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     """After an interruption it needs the destination. It can go back to before a mistake."""
     good = pair.copy()
@@ -296,6 +299,7 @@ def test_a_promotion_is_never_undone(pair):
         pair.apply(overwrite=True)
 
 
+@pytest.mark.exhaustive
 def test_a_promotion_hides_no_loss(pair, monkeypatch):
     """A later backup than the last point, a restore into the source, and an index that the standby has lost."""
     first = pair.copy()
@@ -322,6 +326,7 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     assert "indexes differ from the source" in problem
 
 
+@pytest.mark.exhaustive
 def test_a_standby_takes_all_that_its_source_has_taken(pair):
     """Past a damaged backup, beyond its own quota, and with more new unique values than one write can have."""
     for field in "ab":
@@ -338,6 +343,7 @@ def test_a_standby_takes_all_that_its_source_has_taken(pair):
     pair.copy()
 
 
+@pytest.mark.exhaustive
 def test_failing_archivers_use_up_nothing(pair, monkeypatch):
     """Neither the journals of the cluster with new keys, nor the intervals of one with a destination that fails."""
     for number in range(5):
@@ -368,6 +374,7 @@ def test_a_lock_outlasts_a_short_freeze(pair):
         wait_until(lambda: pair.source.get(lock.key).ttl_s > 7, "the lock is renewed")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_whole", [True, False])
 def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
     """Only the exact time of its last point gives up the later writes."""
@@ -391,6 +398,7 @@ def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
     assert not pair.target.exists("later")
 
 
+@pytest.mark.exhaustive
 def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
     pair.point()
     flip_bit(pair.folder / backup.create_backup(pair.source, pair.destination).id / "inventory")
@@ -398,6 +406,7 @@ def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
     assert any("looking for an earlier backup" in each for each in pair.notes)
 
 
+@pytest.mark.exhaustive
 def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, monkeypatch):
     pair.copy()
     pair.source.drop_index("by_age")
@@ -415,6 +424,7 @@ def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, mon
     assert [(each.name, each.unique) for each in pair.target.list_indexes()] == [("by_age", True)]
 
 
+@pytest.mark.exhaustive
 def test_going_back_revives_no_user(pair, admins):
     """Also after a late --no-users and a second freeze. The caller can't be deleted, so its token is named."""
     old, new = admins
@@ -435,6 +445,7 @@ def test_going_back_revives_no_user(pair, admins):
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
 
 
+@pytest.mark.exhaustive
 def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
     old, new = admins
     old.admin.create_user("leaver", roles=["admin"])
@@ -452,6 +463,7 @@ def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
     assert sum(each.startswith("warning: this cluster keeps user leaver,") for each in back.notes) == 2
 
 
+@pytest.mark.exhaustive
 def test_problems_beyond_the_limit_are_counted(pair, admins):
     old, new = admins
     users = [f"user{number:02}" for number in range(standby.PROBLEMS_MAX + 3)]
@@ -474,6 +486,7 @@ def test_a_freeze_ends_a_patch_by_filter(pair):
     assert raised.value.resume_token is None
 
 
+@pytest.mark.exhaustive
 def test_a_promotion_takes_a_point_that_the_standby_begins_just_before_it(pair, monkeypatch):
     pair.copy()
     take_over = promoting.take_over
@@ -489,6 +502,7 @@ def test_a_promotion_takes_a_point_that_the_standby_begins_just_before_it(pair, 
     pair.assert_equal()
 
 
+@pytest.mark.exhaustive
 def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
     root = pair.source.admin.create_user("root", roles=["admin"])
     with Client(pair.nodes[0].grpc, token=root, timeout=60) as pair.source:
@@ -508,6 +522,7 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
             assert pair.point().created_ms == backup.freeze_cluster(source, pair.destination, wait_s=0)
 
 
+@pytest.mark.exhaustive
 def test_going_back_keeps_the_users_that_never_moved(pair, admins):
     old, new = admins
     old.admin.create_user("shop")
@@ -523,6 +538,7 @@ def test_going_back_keeps_the_users_that_never_moved(pair, admins):
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root", "shop"}
 
 
+@pytest.mark.exhaustive
 def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
     pair.copy()
     pair.source.create_index("by_id", prefix="user/", fields=["id"])
@@ -539,6 +555,7 @@ def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
     pair.assert_equal()
 
 
+@pytest.mark.exhaustive
 def test_a_time_between_two_points_goes_back_unless_it_is_in_a_gap(pair):
     pair.point()
     backup.stop_following(pair.source, pair.destination)
@@ -594,6 +611,7 @@ def take_over_after_a_move(pair, monkeypatch, key):
         return newest, pair.point()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("key", [KEY, backup.BackupKey(b"n" * 32)], ids=["same key", "new key"])
 def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeypatch, key):
     newest, _ = take_over_after_a_move(pair, monkeypatch, key)
@@ -606,6 +624,7 @@ def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeyp
     assert [each for each in pair.notes if "warning" in each] == []
 
 
+@pytest.mark.exhaustive
 def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeypatch):
     newest, late = take_over_after_a_move(pair, monkeypatch, KEY)
     with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last restore point"):
@@ -619,6 +638,7 @@ def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeyp
     assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)
 
 
+@pytest.mark.exhaustive
 def test_the_archiver_of_a_replaced_cluster_stops(pair, monkeypatch):
     """While that is frozen, also one whose supervisor restarts it with --new-cluster."""
     take_over_after_a_move(pair, monkeypatch, KEY)
@@ -652,6 +672,7 @@ def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(
     assert backup.list_backups(pair.destination)[-1].id == newest.id
 
 
+@pytest.mark.exhaustive
 def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
     """A schedule may still have the old command. A damaged backup is no base either."""
     pair.destination = backup.BackupDestination(pair.folder)
@@ -689,6 +710,7 @@ def test_the_first_format_of_points_is_restored(tmp_path, number):
         assert [each.name for each in client.list_indexes()] == ["by_age"]
 
 
+@pytest.mark.exhaustive
 def test_the_page_on_following(tmp_path):
     with one_node(tmp_path / "old", 4, "sqlite") as node:
         check_transcript(PAGES / "point-in-time-recovery.md", node, tmp_path)
@@ -714,6 +736,7 @@ def test_the_runbook_of_a_move(tmp_path, partitions):
         assert [(each.key, each.version) for each in after] == [(each.key, each.version) for each in before]
 
 
+@pytest.mark.exhaustive
 def test_the_application_of_the_manual_follows_a_move(pair):
     """Its writes go to the old cluster, wait from the freeze until the promotion, and then go to the new cluster."""
     (code,) = re.findall(r"^```python\n(.*?)^```", (PAGES / "scale.md").read_text(), re.DOTALL | re.MULTILINE)

@@ -176,6 +176,7 @@ def add_by_version(client: Client, key: bytes, count: int) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("direct")
 def test_concurrent_changes_of_one_record_are_not_lost(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
     """Clients of two nodes count together, with Increments and with conditional Sets."""
     with (

@@ -63,6 +63,7 @@ def test_damaged_records_are_served_by_other_nodes(three: Sequence[NodeProcess])
         assert {client.get(key).value for key in KEYS} == {b"v" * 100}
 
 
+@pytest.mark.exhaustive
 def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
     """A wrong value with a valid checksum is reported everywhere until the manual's command is run. Engines differ."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
@@ -107,6 +108,7 @@ def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
         assert replicas_have(wrong.grpc, stored)
 
 
+@pytest.mark.exhaustive
 def test_a_scrub_fails_once_comparisons_have_failed_for_a_day(tmp_path: Path) -> None:
     """A peer that is briefly down does not change the exit code."""
     node, peer = nodes = node_processes(tmp_path, 2, ["--partitions", "1", "--engine", "sqlite"])
@@ -152,6 +154,7 @@ def test_a_scrub_reports_damage_of_a_single_node(tmp_path: Path) -> None:
         assert (refused.returncode, "the nodes are node-1" in refused.stderr) == (2, True)
 
 
+@pytest.mark.exhaustive
 def test_only_one_scrub_runs_at_a_time(tmp_path: Path) -> None:
     """A second scrub is refused while one runs. When its caller exits, the next one can start."""
     (node,) = node_processes(tmp_path, 1)

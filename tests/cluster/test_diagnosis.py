@@ -114,6 +114,7 @@ def test_a_trace_goes_through_gateway_and_leader(nodes, receiver: SpanReceiver, 
     assert "request_error" not in nodes[1].output
 
 
+@pytest.mark.exhaustive
 def test_both_clients_continue_the_trace_of_their_program(nodes, receiver: SpanReceiver) -> None:
     """Over gRPC and direct connections, also with concurrent writes that would otherwise share a call."""
     command = [sys.executable, str(PROGRAM), receiver.endpoint, nodes[1].grpc, key_led_by(nodes, "node-3")]

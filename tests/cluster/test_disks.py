@@ -38,6 +38,7 @@ def store_something(node: NodeProcess) -> None:
             client.set(b"%d" % number, b"v")
 
 
+@pytest.mark.exhaustive
 def test_an_older_copy_stops(two: Sequence[NodeProcess], tmp_path: Path) -> None:
     """Of two processes with the same identity, the one that started earlier stops and says why."""
     node = two[1]
@@ -54,6 +55,7 @@ def test_an_older_copy_stops(two: Sequence[NodeProcess], tmp_path: Path) -> None
     assert node.is_ready()
 
 
+@pytest.mark.exhaustive
 def test_a_copy_that_lacks_nothing_replaces_its_original(two: Sequence[NodeProcess], tmp_path: Path) -> None:
     """It can't be told from a restart at another address. The original, which was paused meanwhile, stops."""
     other, node = two
@@ -71,6 +73,7 @@ def test_a_copy_that_lacks_nothing_replaces_its_original(two: Sequence[NodeProce
     assert "delete nothing" in node.output.lower()
 
 
+@pytest.mark.exhaustive
 def test_restarted_copies_of_a_stopped_cluster_stop_no_original(two: Sequence[NodeProcess], tmp_path: Path) -> None:
     """Their generations pass those of the originals. Each copy stops at each start, and is told to delete nothing."""
     store_something(two[0])
@@ -127,6 +130,7 @@ def generation_of(node: NodeProcess) -> int:
     return parse_identity((node.data_dir / IDENTITY_FILE).read_bytes()).generation
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str) -> None:
     """The restored node has the next generation, as after a restart, but the other node knows its engine's position."""
@@ -162,6 +166,7 @@ def test_a_backup_of_the_last_generation_is_refused(tmp_path: Path, engine: str)
         assert node.is_running
 
 
+@pytest.mark.exhaustive
 def test_a_wrong_claim_is_overruled(two: Sequence[NodeProcess]) -> None:
     """The error names the command. The node keeps its replicas, without which two nodes have no majority."""
     other, node = two
@@ -187,6 +192,7 @@ def test_a_wrong_claim_is_overruled(two: Sequence[NodeProcess]) -> None:
     assert "engine_lost" not in node.output
 
 
+@pytest.mark.exhaustive
 def test_a_node_without_its_engine_rejoins_without_replicas(three: Sequence[NodeProcess]) -> None:
     """The node keeps its id, reports the loss and creates no initial replicas. The other nodes continue to serve."""
     node, others = three[0], three[1:]

@@ -176,6 +176,7 @@ def check_formats(run, *words, code=0):
             assert result.out
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("line", LISTINGS)
 def test_every_listing_shows_them_in_every_format(run, line):
     check_formats(run, *shlex.split(line))
@@ -185,6 +186,7 @@ def test_the_doctor_warns_of_them_in_every_format(run):
     check_formats(run, "doctor", "cluster", code=1)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("edge", EDGES.values(), ids=EDGES)
 def test_commands_take_them_in_every_format(run, edge):
     key, prefix = os.fsdecode(edge.key), os.fsdecode(edge.prefix)

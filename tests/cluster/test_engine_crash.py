@@ -29,6 +29,7 @@ def write_and_kill(kind: str, folder: Path, acknowledgements: int) -> int:
     return int(complete[-1])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("kind", ENGINES)
 def test_a_crash_leaves_a_prefix_with_all_acknowledged_batches(kind: str, tmp_path: Path) -> None:
     """All acknowledged batches are there, and no batch is applied partially, after each of several crashes."""

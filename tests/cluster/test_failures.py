@@ -31,7 +31,7 @@ def fill(client: Client) -> dict[bytes, bytes]:
     return stored
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_crash_of_all_nodes_loses_no_write(three: Sequence[NodeProcess]) -> None:
     """After all nodes were killed and restarted, every acknowledged record and its index entries are there (P1)."""
     with client_of(three) as client:
@@ -132,7 +132,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         assert {key: client.get(key).value for key in stored} == stored
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_sigterm_drains_and_exits_with_0(three: Sequence[NodeProcess]) -> None:
     """A node stops with exit code 0, whether others are running or not."""
     with client_of(three) as client:
@@ -209,7 +209,7 @@ def test_clusters_of_the_same_name_do_not_merge(tmp_path: Path) -> None:
         assert len(client.admin.topology().nodes) == 1
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_joining_node_is_a_gateway_at_once(three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """A joining node is a gateway for all keys at once, and soon part of the topology."""
     grpc, http = free_ports(2)
@@ -286,7 +286,7 @@ def test_below_the_disk_reserve_only_sets_are_refused(tmp_path: Path) -> None:
             assert node.is_ready()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
@@ -312,7 +312,7 @@ def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
             client.set(b"new", b"")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_a_node_with_a_full_disk_transfers_its_leaderships(tmp_path: Path) -> None:
     """The node transfers its leaderships and takes them back when there is space. No Set fails (P6)."""

@@ -15,7 +15,7 @@ from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.peers.raft_websocket import RAFT_PATH
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 def refusal_without_token(node: NodeProcess) -> str:

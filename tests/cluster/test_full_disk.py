@@ -14,7 +14,10 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.node.datadir.disk_space import LAST_BYTES_MAX
 from ringhold.node.storage.opening import ENGINES
 
-pytestmark = [pytest.mark.long, pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")]
+pytestmark = [
+    pytest.mark.exhaustive,
+    pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device"),
+]
 
 DEVICE_MIB = 120
 RESERVE_BYTES = 32 * MIB
@@ -84,7 +87,6 @@ def test_another_program_fills_the_device_to_the_last_byte(tmp_path: Path, engin
             client.set("new", "1")
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("engine", ENGINES)
 @pytest.mark.parametrize("moment", ["before", "during"])
 def test_a_snapshot_near_the_reserve_does_not_stop_the_node(tmp_path: Path, engine: str, moment: str) -> None:

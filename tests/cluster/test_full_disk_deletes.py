@@ -34,6 +34,7 @@ def store(client: Client, prefix: str, ttl: float | None = None) -> list[str]:
     return keys
 
 
+@pytest.mark.ci_variants("sqlite")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 @pytest.mark.parametrize("engine", ENGINES)
 def test_deletions_work_with_the_default_reserve_of_a_small_disk(tmp_path: Path, engine: str) -> None:

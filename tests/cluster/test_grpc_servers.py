@@ -10,6 +10,7 @@ from ringhold import Client
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.exhaustive
 def test_both_grpc_servers_in_one_cluster(tmp_path: Path) -> None:
     """They serve the same clients, connect to each other, and stop cleanly."""
     nodes = node_processes(tmp_path, 3)

@@ -9,7 +9,7 @@ from ringhold.api import backup
 from ringhold.api.backup.continuous.following import Archiver
 from ringhold.testing import LocalCluster
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 @pytest.fixture

@@ -73,6 +73,7 @@ def restart(nodes: Sequence[NodeProcess]) -> None:
         node.wait_until_ready()
 
 
+@pytest.mark.exhaustive
 def test_records_outside_of_the_limits_are_refused(three: Sequence[NodeProcess]) -> None:
     """The request fails, the log names its sender, and all nodes keep running and can restart."""
     for status, reason in push_changed(three, lambda member: member.update(generation=2**63 - 1)):

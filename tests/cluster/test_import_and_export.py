@@ -53,6 +53,7 @@ def without_versions(records: list[Record]) -> list[Record]:
     return [replace(each, version=0, create_version=0, ttl_s=each.ttl_s and round(each.ttl_s, -3)) for each in records]
 
 
+@pytest.mark.ci_variants("all.jsonl", "all.csv", "all.parquet")
 @pytest.mark.parametrize("file", ["all.jsonl", "all.csv", "all.tsv", "all.parquet"])
 def test_an_export_restores_all_records(endpoint: str, tmp_path: Path, file: str) -> None:
     """The largest keys and values, index entries with their types, and TTLs."""

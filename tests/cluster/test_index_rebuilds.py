@@ -97,6 +97,7 @@ def test_health_doctor_and_the_console_show_a_failed_index_and_a_failed_successo
     client.drop_index("a_failed")
 
 
+@pytest.mark.exhaustive
 def test_a_rebuild_survives_a_killed_node_and_fails_no_query(three):
     """Each query has all records, by the old field until the switch and by the new one afterwards."""
     records = 600

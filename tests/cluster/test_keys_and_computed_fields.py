@@ -10,7 +10,7 @@ from support.nodes import run_ringhold
 
 from ringhold import Client, Index
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 
 class Song(BaseModel, extra="forbid"):

@@ -10,6 +10,8 @@ import pytest
 
 from ringhold import Client, InvalidRequest, Unavailable
 
+pytestmark = pytest.mark.long
+
 MIB = 1024 * 1024
 ODD_NAMES = ("", "a", "a/b", "a%2Fb", "{a}", "}", "\0", "Köln|🙂", "#", "x" * 5_000, "x" * 5_001)
 
@@ -61,7 +63,6 @@ def ids(checkpoints):
     return [each.checkpoint["id"] for each in checkpoints]
 
 
-@pytest.mark.long
 def test_large_checkpoints_are_whole_or_absent(ringhold_client, saver_of):
     """States and writes above the limits of a value and a batch are stored, copied and deleted without a rest."""
     saver, state = saver_of(ringhold_client), random.Random(1).randbytes(3 * MIB + 1)
@@ -84,7 +85,6 @@ def test_large_checkpoints_are_whole_or_absent(ringhold_client, saver_of):
     assert ringhold_client.count() == 0
 
 
-@pytest.mark.long
 def test_names_never_meet(ringhold_client, saver_of):
     """Threads, namespaces, tasks and runs with odd or long names, and savers with other prefixes, stay apart."""
     saver, nested = saver_of(ringhold_client, prefix="a/"), saver_of(ringhold_client, prefix="a/b/")
@@ -102,6 +102,7 @@ def test_names_never_meet(ringhold_client, saver_of):
     assert ids(nested.list(None)) == ["1"]
 
 
+@pytest.mark.exhaustive
 def test_resuming_reads_only_the_latest_checkpoint(ringhold_cluster, saver_of):
     """Also if the writes of a later one have arrived first. Pruning keeps those, and what a DeltaChannel replays."""
     with CountingClient() as client:
@@ -125,7 +126,6 @@ def test_resuming_reads_only_the_latest_checkpoint(ringhold_cluster, saver_of):
         assert [each.pending_writes for each in saver.list(config())] == [[("task", "log", 30)]]
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("sorted_keys_max", [3, 1_000])
 def test_pages_of_checkpoints_miss_none(ringhold_client, saver_of, monkeypatch, sorted_keys_max):
     """They come newest first across namespaces and threads, with their writes, also if they are sorted in rounds."""
@@ -144,7 +144,6 @@ def test_pages_of_checkpoints_miss_none(ringhold_client, saver_of, monkeypatch, 
         assert [each.pending_writes for each in found] == [[("task", "log", name)] for name in ids(found)]
 
 
-@pytest.mark.long
 def test_subclasses_of_text_and_numbers(ringhold_client, saver_of, store_of):
     """They are stored as their plain values, in items and as names."""
     from langchain_core.messages import AIMessage
@@ -159,7 +158,6 @@ def test_subclasses_of_text_and_numbers(ringhold_client, saver_of, store_of):
     assert saver.get_tuple(config("tea", "tea")).pending_writes == [("tea", "tea", 1)]
 
 
-@pytest.mark.long
 def test_concurrent_writes_of_a_task_are_merged(ringhold_client, saver_of):
     """None of them is lost."""
     saver, channels = saver_of(ringhold_client), ["__error__", "__interrupt__", "__resume__", "__scheduled__", "out"]
@@ -169,7 +167,6 @@ def test_concurrent_writes_of_a_task_are_merged(ringhold_client, saver_of):
     assert sorted(channel for _, channel, _ in saver.get_tuple(saved).pending_writes) == channels
 
 
-@pytest.mark.long
 def test_the_store_answers_like_the_reference(ringhold_client, store_of):
     """Searches and listings have the results of InMemoryStore, also past namespaces that fill several pages."""
     from langgraph.store.base import PutOp
@@ -194,7 +191,6 @@ def test_the_store_answers_like_the_reference(ringhold_client, store_of):
     assert stores[0].list_namespaces(limit=2, offset=3) == stores[0].list_namespaces()[3:5]
 
 
-@pytest.mark.long
 async def test_items_keep_their_times_and_embeddings(ringhold_client, store_of):
     """A read starts the TTL again, a put keeps the time of creation, and a query ranks by the best embedding."""
 
@@ -221,7 +217,6 @@ async def test_items_keep_their_times_and_embeddings(ringhold_client, store_of):
     assert ringhold_client.get(key).ttl_s > 30_000
 
 
-@pytest.mark.long
 def test_wrong_input_changes_nothing(ringhold_client, saver_of, store_of):
     """Each mistake has an error that names it."""
     saver, store = saver_of(ringhold_client), store_of(ringhold_client)

@@ -75,6 +75,7 @@ def test_a_pod_within_the_replicas_restarts(fake: FakeKubernetes, pods: Sequence
     assert identity_of(node).node_id == before.node_id
 
 
+@pytest.mark.exhaustive
 def test_a_pod_without_permission_restarts(fake: FakeKubernetes, pods: Sequence[NodeProcess]) -> None:
     """Without permission to read the StatefulSet the node only restarts, and it logs the reason."""
     fake.permanent_failure = status(403)
@@ -156,6 +157,7 @@ def slow(fake: FakeKubernetes, tmp_path: Path, request: pytest.FixtureRequest) -
         yield nodes
 
 
+@pytest.mark.exhaustive
 def test_scaling_up_recommissions_a_leaving_pod(fake: FakeKubernetes, slow: Sequence[NodeProcess]) -> None:
     """The node stays ready while it leaves. When the StatefulSet grows again, it is recommissioned and restarts."""
     node = slow[3]
@@ -176,6 +178,7 @@ def test_scaling_up_recommissions_a_leaving_pod(fake: FakeKubernetes, slow: Sequ
     node.wait_until_ready()
 
 
+@pytest.mark.exhaustive
 def test_a_second_sigterm_stops_a_leaving_pod(fake: FakeKubernetes, slow: Sequence[NodeProcess]) -> None:
     """The second SIGTERM stops the node at once. Its decommission continues without it."""
     node = slow[3]
@@ -195,6 +198,7 @@ def four(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:
         yield nodes
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("slow", [100_000], indirect=True)
 def test_the_decommission_of_a_killed_pod_completes(fake: FakeKubernetes, slow: Sequence[NodeProcess]) -> None:
     """The other nodes complete the decommission. When the node starts again, it exits; the next start is a new node."""
@@ -263,6 +267,7 @@ def test_a_node_that_a_partition_needs_is_not_replaced(tmp_path: Path) -> None:
             assert all(client.get(key).value == b"v" for key in keys)
 
 
+@pytest.mark.exhaustive
 def test_a_decommissioned_node_exits(four: Sequence[NodeProcess]) -> None:
     """When its last replica has moved, the node exits with 0 without a signal."""
     node = four[3]
@@ -281,6 +286,7 @@ def is_removed(client: Client, name: str) -> bool:
     return True
 
 
+@pytest.mark.exhaustive
 def test_scaling_to_zero_keeps_all_records(fake: FakeKubernetes, pods: Sequence[NodeProcess]) -> None:
     """Scaling to zero only stops the nodes. They return with all records."""
     with Client([node.grpc for node in pods]) as client:
@@ -310,6 +316,7 @@ def remove_on_disk(node: NodeProcess) -> None:
         batch.put(TOPOLOGY_KEY, add_checksum(remove(topology, identity.node_id).to_json()))
 
 
+@pytest.mark.exhaustive
 def test_a_removed_node_restarts_as_a_new_node(three: Sequence[NodeProcess]) -> None:
     """The node exits with 0 without a signal. Its next start has a new id and no data."""
     node = three[2]

@@ -16,11 +16,12 @@ from ringhold import Client
 from ringhold.integrations.limits import RingholdStorage
 from ringhold.integrations.rate_windows import EXACT_TIMES_MAX, Hit, MovingWindow
 
+pytestmark = pytest.mark.long
+
 # A sliding window changes its period at a multiple of its length. For 40 years, that is not before 2048.
 LIMIT = RateLimitItemPerYear(20, 40)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("strategy", STRATEGIES)
 async def test_concurrent_callers_get_exactly_the_limit(ringhold_cluster, strategy):
     """Threads and tasks share it. Another key has its own, and clearing gives it back."""
@@ -41,7 +42,6 @@ async def test_concurrent_callers_get_exactly_the_limit(ringhold_cluster, strate
             assert storage.reset() == 2
 
 
-@pytest.mark.long
 def test_a_hit_that_loses_the_race_is_taken_back(ringhold_client):
     """Between its read and its addition another caller takes most of the limit. The rest stays available."""
 
@@ -58,7 +58,6 @@ def test_a_hit_that_loses_the_race_is_taken_back(ringhold_client):
         assert other.acquire_entry("key", 10, 3_600, amount=3)
 
 
-@pytest.mark.long
 def test_a_moving_window_is_small_and_never_grants_too_much():
     """No span of its length has more hits than the limit, and rounding costs few of them."""
     rng, counts, granted_ms, now_ms = random.Random(1), {}, [], 0
@@ -76,6 +75,7 @@ def test_a_moving_window_is_small_and_never_grants_too_much():
     assert len(granted_ms) >= 5 * 500
 
 
+@pytest.mark.exhaustive
 def test_wrong_settings_and_failures_are_those_of_limits(ringhold_client):
     """A wrong URL or option fails at the start without showing the token, and a failed call is wrapped on request."""
     for url, options in [

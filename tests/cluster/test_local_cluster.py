@@ -284,7 +284,7 @@ def test_nodes_with_users_restart_in_any_order():
         assert any("access_rules_outdated" in cluster.log(name) for name in cluster.names)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_reset_removes_quotas_and_brings_back_the_filter_of_an_index():
     """Also if an index that differs only in its filter has taken the name."""
     with LocalCluster() as cluster, cluster.client(timeout=60) as client:

@@ -142,6 +142,7 @@ with Client(sys.argv[1], timeout=60) as client:
 """
 
 
+@pytest.mark.exhaustive
 def test_the_lock_of_the_earlier_release_is_excluded(client: Client, shared_one: NodeProcess) -> None:
     """No holder overwrites what another has appended, and the tokens of both releases grow."""
     client.set("mixed tokens", "")

@@ -82,6 +82,7 @@ def test_all_reads_find_the_same_field_and_value(case, calls, client, request):
         records.set("c", twin)
 
 
+@pytest.mark.exhaustive
 @each_case
 def test_all_patches_change_the_field_that_a_filter_finds(case, calls, client):
     """Or they refuse its path, if that leads into a list."""

@@ -71,6 +71,7 @@ def test_both_clients_work(shared_one: NodeProcess, system: str, tmp_path: Path)
     assert (done.returncode, done.stdout, done.stderr) == (0, "b'k' b'v'\n", "")
 
 
+@pytest.mark.exhaustive
 def test_the_commands_of_clients_work_on_windows(shared_one: NodeProcess, tmp_path: Path) -> None:
     """Also those that write, lock and rename files, or handle signals."""
     (tmp_path / "rows.csv").write_text("id,city\nw/1,Paris\nw/2,Rome\n")
@@ -95,6 +96,7 @@ def test_the_commands_of_clients_work_on_windows(shared_one: NodeProcess, tmp_pa
     assert sorted(path.name for path in tmp_path.glob("all.*")) == ["all.jsonl", "all.parquet"]
 
 
+@pytest.mark.exhaustive
 def test_two_exports_do_not_write_one_file_on_windows(shared_one: NodeProcess, tmp_path: Path) -> None:
     """It has other locks than Linux. The command starts as a user starts it."""
     with (tmp_path / "all.jsonl.partial").open("w") as other:
@@ -144,6 +146,7 @@ def test_stored_messages_have_the_same_bytes_on_musl(tmp_path: Path) -> None:
     assert python("musl", tmp_path, "-c", STORED_MESSAGES).stdout == compiled
 
 
+@pytest.mark.exhaustive
 def test_a_node_works_on_musl(monkeypatch: pytest.MonkeyPatch) -> None:
     """It warns with the remedy, and rejects invalid UTF-8 as other nodes do."""
     monkeypatch.setattr("ringhold.api._internal.host.interpreter.PARENT_VARIABLES", ("RINGHOLD_",))

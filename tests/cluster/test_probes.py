@@ -63,6 +63,7 @@ async def answers(session: aiohttp.ClientSession, url: str) -> bool:
         return False
 
 
+@pytest.mark.ci_variants("readinessProbe")
 @pytest.mark.parametrize("probe", ["startupProbe", "livenessProbe", "readinessProbe"])
 async def test_probe_is_answered(probe: str, http_address: str) -> None:
     """A ready node answers each probe of the manifest with 200."""

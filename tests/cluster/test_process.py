@@ -30,6 +30,7 @@ def test_a_node_protects_its_files(tmp_path: Path) -> None:
         os.umask(before)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="only Linux says which connections are unused")
 def test_connections_do_not_use_up_the_descriptors(tmp_path: Path) -> None:
     """Somebody opens more connections than the node has descriptors. Clients and health checks notice nothing."""
@@ -73,6 +74,7 @@ run()
 """Compiles one module as `python -O` does. The flag itself would recompile all 1,500, which takes ten seconds."""
 
 
+@pytest.mark.exhaustive
 def test_a_node_does_not_run_without_its_checks(tmp_path: Path) -> None:
     """`python -O` removes assertions."""
     command = [sys.executable, "-P", "-c", OPTIMIZED_START, "serve", "--data-dir", str(tmp_path / "data")]

@@ -12,7 +12,7 @@ from support.nodes import NodeProcess, wait_until
 
 from ringhold import Client
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 PERMITS = 7
 WORKER = f"""

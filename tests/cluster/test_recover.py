@@ -150,6 +150,7 @@ def start_again(survivors: Sequence[NodeProcess]) -> None:
         assert {client.get(key).value for key in KEYS} == {b"after"}
 
 
+@pytest.mark.exhaustive
 def test_partitions_without_a_replica(tmp_path: Path) -> None:
     """With a single replica each, the partitions of two lost nodes stay lost, or are created empty on request."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "8", "--replication-factor", "1"])
@@ -177,6 +178,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         check_everything(survivor)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
 def test_a_single_node_is_recovered_from_a_damaged_engine(tmp_path: Path, engine: str) -> None:
     """A single node with a damaged engine log refuses to start. After the recovery it has the remaining records."""
@@ -237,6 +239,7 @@ def what_is_left(node: NodeProcess) -> dict[bytes, bytes]:
     return left
 
 
+@pytest.mark.exhaustive
 def test_a_single_node_without_an_engine_can_not_be_recovered(tmp_path: Path) -> None:
     """If a single node has lost its whole engine, the error says how to start with an empty one."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "4"])

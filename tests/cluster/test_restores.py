@@ -192,6 +192,7 @@ def test_a_value_that_a_client_takes_meanwhile_stays_unique(client, destination,
     assert (summary["records"], summary["rejected"], states(client)) == (39, 1, {"n": "READY"})
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("odd", "unique"), [(b'{"n": 1}', True), (b'{"n": {}}', False)])
 def test_a_backup_with_a_failed_index_loses_no_record(client, destination, restore, odd, unique):
     """Whether or not the cluster has that index. Only if it is ready there, the restore is refused."""
@@ -323,6 +324,7 @@ def test_only_missing_leaves_a_unique_value_with_the_present_record(client, dest
         client.set("r/new", RECORDS[b"r/11"])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("to_prefix", "says"), [("old/", "'tag' becomes 'old/tag'"), ("{old}/", "changes hash tags")])
 def test_copies_change_no_original_and_no_query(client, destination, restore, before_batch, to_prefix, says):
     """Also if they replace earlier copies, and are resumed."""
@@ -382,6 +384,7 @@ def test_elapsed_time_counts_against_ttls_also_after_a_resume(client, destinatio
     assert hours() == {b"lasting": None, b"session": 3}
 
 
+@pytest.mark.ci_variants("--overwrite")
 @pytest.mark.parametrize("mode", ["--overwrite", "--only-missing"])
 def test_overload_and_lost_answers_are_waited_out(client, destination, restore, monkeypatch, mode):
     """Every second answer of each kind is lost, and the cluster never has the time for more than three records."""
@@ -445,6 +448,7 @@ def test_records_that_expire_during_a_restore_were_not_deleted(client, destinati
     assert restore("--overwrite")["vanished"] == 0
 
 
+@pytest.mark.exhaustive
 def test_an_index_that_is_rebuilt_during_a_restore_has_not_failed(client, destination, restore, before_batch):
     """The backup of a rebuilt index comes back too."""
     client.create_index("n", prefix="r/", fields=["n"], unique=True, rules=1)
@@ -489,6 +493,7 @@ def test_a_program_that_only_unpacks_the_result_overlooks_no_loss(client, destin
         restore()
 
 
+@pytest.mark.exhaustive
 def test_records_are_not_blamed_for_an_index_that_gets_other_fields(client, destination, restore, run, before_batch):
     """The advice that is given instead works."""
     declare_unique(client)

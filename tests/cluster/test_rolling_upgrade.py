@@ -10,7 +10,7 @@ from support.releases import FORMAT_2
 from ringhold import Client, CompareField, CompareNumber, Increment, Patch, Role, Set, Unsupported, __version__
 from ringhold.ring.topology import FEATURE_LEVEL
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 FORMAT = FEATURE_LEVEL + 1
 
@@ -28,7 +28,6 @@ def restart_with(cluster, node, release):
     cluster.restart(node)
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(("engine", "going_back"), [("sqlite", 3), ("rocksdb", 1)])
 def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back):
@@ -99,7 +98,6 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
         assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 
-@pytest.mark.exhaustive
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
     with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
@@ -116,7 +114,6 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
         assert formats_of([joining]) == [FORMAT]
 
 
-@pytest.mark.exhaustive
 def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
     """A restarted node has no lease on its rules, and gets one although the leader does not know the request for it."""
     nodes = node_processes(tmp_path, 3, ["--partitions", "1"])

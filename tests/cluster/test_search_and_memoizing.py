@@ -88,6 +88,7 @@ def assert_ranks_like_bm25(client: Client, recipe: SimpleNamespace, texts: dict[
         assert found == [(key, texts[key], pytest.approx(score)) for key, score in bm25(texts, query)], query
 
 
+@pytest.mark.exhaustive
 def test_search_ranks_like_bm25(client: Client, recipe: SimpleNamespace, articles: Any) -> None:
     """The order and the scores are those of the formula, also after sets, patches and deletes."""
     assert recipe.search(client, "tea") == []

@@ -75,7 +75,7 @@ def test_completion_and_history(shared_one: NodeProcess, tmp_path: Path) -> None
         terminal.wait_for_end(f"{PROMPT} find city Paris --values -o plain")
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_path: Path) -> None:
     """Ctrl-C ends an entry or a command, never the shell. A transaction is one entry. The help fits the screen."""
     transaction = [f"{PROMPT} txn", 'compares> version("{t}") = 0', "compares>", " success> incr {t} 5", " success>"]

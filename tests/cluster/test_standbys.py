@@ -115,6 +115,7 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
     pair.assert_equal()
 
 
+@pytest.mark.exhaustive
 def test_a_plan_names_missing_users_and_tokens_that_come_back(pair, admins):
     """Whether or not the standby has seen the revocation. --no-users counts only for its own run."""
     old, new = admins
@@ -166,6 +167,7 @@ def test_readers_of_a_standby_see_neither_earlier_states_nor_false_expiries(pair
         assert next(watch).record.value == b"5"
 
 
+@pytest.mark.exhaustive
 def test_a_watch_reports_each_copy_once_among_many_present_ones(pair, monkeypatch):
     """A point arrives between two pages, after the watch has looked ahead."""
     monkeypatch.setattr("ringhold.api.client._blocking.watch.UNPLACED_COPIES_MAX", 1)
@@ -189,6 +191,7 @@ def test_a_watch_reports_each_copy_once_among_many_present_ones(pair, monkeypatc
     assert {b"".join(each.value for each in seen if each.key == key) for key in keys[::100]} == {b"123", b"23"}
 
 
+@pytest.mark.exhaustive
 def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypatch):
     """They refuse half of a point, and get their turn in a standby that is never idle."""
     source, target, stop = pair.source, pair.target, Event()
@@ -234,6 +237,7 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
     assert [each.result() for each in running] == [None, None]
 
 
+@pytest.mark.exhaustive
 def test_a_standby_waits_for_a_slow_export_but_not_for_a_dead_one(pair, monkeypatch):
     calls = pair.target.admin.backups
     pair.copy()
@@ -273,6 +277,7 @@ def test_each_destination_has_a_slot_that_is_stopped_without_it(pair):
             source.admin.backups.read_journal(point.journal, 0, 0)
 
 
+@pytest.mark.exhaustive
 def test_a_shared_slot_gets_a_warning_and_a_stopped_one_no_freeze(pair):
     other = Pair(pair.folder.with_name("other"), pair.nodes, pair.source, pair.target)
     for each in (pair, pair, other):
@@ -308,6 +313,7 @@ def test_quotas_move_forth_and_back(pair):
     assert present_quotas(old) == {b"a": 200, b"c": 7}
 
 
+@pytest.mark.exhaustive
 def test_a_restore_has_the_quotas_and_survives_indexes_that_had_failed(pair, monkeypatch):
     """A unique one, and one whose name an explicit entry has taken, which only a race brings about."""
     source = pair.source
@@ -324,6 +330,7 @@ def test_a_restore_has_the_quotas_and_survives_indexes_that_had_failed(pair, mon
     assert present_quotas(pair.target) == {b"user/": 1}
 
 
+@pytest.mark.exhaustive
 def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
     """It still knows its source, and that a lagging copy would undo records."""
     node = pair.nodes[1]

@@ -25,6 +25,7 @@ def plain(cluster: Situations) -> StockClient:
     return StockClient("round_robin", PLAIN_STUBS, cluster.endpoints, ROUND_ROBIN)
 
 
+@pytest.mark.exhaustive
 def test_a_burst_waits(cluster: Situations) -> None:
     """5,000 concurrent Sets on one connection succeed without a retry policy."""
     assert summarize(cluster.burst(StockClient("one node", PLAIN_STUBS, [cluster.nodes[0].grpc], ROUND_ROBIN))) == {}
@@ -35,6 +36,7 @@ def test_a_rolling_restart_fails_no_call(cluster: Situations, plain: StockClient
     assert summarize(cluster.rolling_restart([plain, guided])) == {}
 
 
+@pytest.mark.exhaustive
 def test_a_join_and_a_decommission_fail_no_call(cluster: Situations, plain: StockClient, guided: StockClient) -> None:
     """Clients know the new node's address before it starts, and keep that of the removed node."""
     assert summarize(cluster.join_and_decommission([plain, guided])) == {}
@@ -45,11 +47,13 @@ def test_a_killed_node_fails_no_call(cluster: Situations, guided: StockClient) -
     assert summarize(cluster.kill([guided])) == {}
 
 
+@pytest.mark.exhaustive
 def test_an_isolated_node_fails_no_call(cluster: Situations, guided: StockClient) -> None:
     """The node refuses its calls in time for a retry, and health checks keep further calls away."""
     assert summarize(cluster.isolate([guided])) == {}
 
 
+@pytest.mark.exhaustive
 def test_a_frozen_node_fails_no_call_after_it_is_noticed(cluster: Situations, guided: StockClient) -> None:
     """Keepalive closes the connection, and the client does not use a new one while the node is frozen."""
     assert summarize(cluster.freeze([guided])) == {}

@@ -11,7 +11,7 @@ from queue import SimpleQueue
 import grpc
 import pytest
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 PROGRAM = Path(__file__).with_name("programs") / "traced_forks.py"
 SERVICE = "opentelemetry.proto.collector.trace.v1.TraceService"

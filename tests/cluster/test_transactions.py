@@ -363,6 +363,7 @@ def test_a_transaction_keeps_the_fields_of_a_newer_model(client: Client) -> None
     assert stored == [{"balance": 7, "phone": "555"}, {"balance": 0, "phone": "555"}, {"balance": 1}, {"balance": 2}]
 
 
+@pytest.mark.ci_variants("direct")
 @pytest.mark.usefixtures("client")
 async def test_concurrent_transfers_keep_the_total(node: NodeProcess, token: str) -> None:
     """Every caller finishes with two runs at most, each transfer counts once, and every reader sees the total."""

@@ -201,6 +201,7 @@ def test_what_the_earlier_release_has_left_is_usable_and_its_duplicate_is_report
             client.set("user/other", '{"email": "ann"}')
 
 
+@pytest.mark.exhaustive
 def test_an_old_node_refuses_edits_and_changes_nothing(tmp_path):
     """In every place of a patch. A collection edits the loaded record instead."""
     wallet = make_dataclass("Wallet", [("balance", Decimal), ("tags", list[str])])

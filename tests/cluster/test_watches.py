@@ -53,6 +53,7 @@ def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -
         assert "Traceback" not in node.output
 
 
+@pytest.mark.exhaustive
 async def test_watches_leave_a_node_that_hangs(three: Sequence[NodeProcess]) -> None:
     """Those of both clients."""
 
@@ -96,6 +97,7 @@ def test_a_watch_survives_the_loss_of_all_processes(three: Sequence[NodeProcess]
             assert each.poll(0.2) is None
 
 
+@pytest.mark.exhaustive
 def test_watches_survive_a_deletion_that_is_larger_than_the_history(shared_one: NodeProcess) -> None:
     """That of the deleted keys, and that of another key of their partition."""
     keys = [b"{large}/%02d" % number for number in range(20)]

@@ -52,6 +52,7 @@ async def test_drawn_calls_are_right_and_few_are_refused(seeds, rounds):
     assert outcomes["right"] > 10 * outcomes["raised"], outcomes
 
 
+@pytest.mark.exhaustive
 @pytest.mark.filterwarnings("ignore:.exists is also false")
 @pytest.mark.parametrize(
     "seeds",

@@ -81,6 +81,7 @@ def warning():
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("Europe/Berlin-<lambda>0")
 @pytest.mark.parametrize(
     ("zone", "spelled"),
     [

@@ -135,6 +135,7 @@ class Task(BaseModel):
     done: bool
 
 
+@pytest.mark.ci_variants("spellings0")
 @pytest.mark.parametrize("spellings", [("true", '"yes"'), ("false", '"no"')])
 @virtual_time
 async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(spellings):

@@ -74,6 +74,7 @@ def pages_by_key(monkeypatch):
     return noted
 
 
+@pytest.mark.ci_variants("sorting", "old view")
 @pytest.mark.parametrize("way", WAYS)
 @virtual_time
 async def test_a_record_that_moves_counts_once(way, pages_by_key):

@@ -41,6 +41,7 @@ def reads(monkeypatch):
     return counts
 
 
+@pytest.mark.ci_variants("False")
 @pytest.mark.parametrize("is_dense", [pytest.param(True, marks=pytest.mark.long), False])
 @virtual_time
 async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads, monkeypatch, is_dense):
@@ -74,6 +75,7 @@ async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads, mo
         assert await client.query({"author": {"$in": FOLLOWED}}, prefix="p/").count() == len(newest)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_collection_has_a_feed_of_2000_uuids_and_deletes_it():
     @dataclass
@@ -102,6 +104,7 @@ async def with_indexes(client):
     await client.create_index("mail", prefix="r/", fields=["mail"], unique=True)
 
 
+@pytest.mark.ci_variants("limits0")
 @pytest.mark.parametrize(
     "limits", [{}, pytest.param({"page_examined_max": 3, "page_counted_max": 3}, marks=pytest.mark.long)]
 )

@@ -144,6 +144,7 @@ async def follow(message, view, wanted):
     return "index" if command else field and "range"
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 250), marks=pytest.mark.exhaustive)])
 @virtual_time
 async def test_advice_works_on_records_that_exceed_the_limits(seeds, monkeypatch):
@@ -176,6 +177,7 @@ async def test_advice_works_on_records_that_exceed_the_limits(seeds, monkeypatch
     assert seen["gaps"]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 150), marks=pytest.mark.exhaustive)])
 @virtual_time
 async def test_the_advice_for_a_collection_works_on_records_that_exceed_the_limits(seeds):
@@ -444,6 +446,7 @@ CONDITIONS = {
 }
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 120), marks=pytest.mark.exhaustive)])
 @virtual_time
 async def test_the_advised_declaration_makes_the_query_of_a_collection_work(seeds):

@@ -26,6 +26,7 @@ def sweep(*values):
     return pytest.param(*values, marks=pytest.mark.exhaustive)
 
 
+@pytest.mark.ci_variants("1-2-fields0")
 @pytest.mark.parametrize(
     ("nodes", "examined_max", "fields"),
     [
@@ -82,6 +83,7 @@ async def test_not_null_is_listed_and_counted_and_warns_only_when_it_scans(monke
         assert await by_range.count() == len(await keys_of(by_range)) == 8
 
 
+@pytest.mark.ci_variants("fields0-[]--a")
 @pytest.mark.parametrize(
     ("fields", "gap", "order"),
     [

@@ -106,6 +106,7 @@ class Order(BaseModel):
     customer: UUID
 
 
+@pytest.mark.ci_variants("True")
 @pytest.mark.parametrize("coalesce", [True, False])
 @virtual_time
 async def test_a_collection_joins_strings_integers_and_uuids(coalesce):
@@ -154,6 +155,7 @@ async def queries_per_request(cluster, client, latency_s):
     return len(answers) / len(requests)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_many_callers_share_few_requests_however_slow_nine_nodes_are(monkeypatch):
     """Each request costs every leader, so only large ones gain from more nodes."""
@@ -239,6 +241,7 @@ SURPRISES = {
 }
 
 
+@pytest.mark.ci_variants("an array", "another spelling")
 @pytest.mark.filterwarnings("ignore::UserWarning")
 @pytest.mark.parametrize("surprise", SURPRISES)
 @virtual_time
@@ -285,6 +288,7 @@ async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_
         assert await asyncio.gather(*(outcome(find(client, value, timeout=1)) for value in TEXTS)) == alone
 
 
+@pytest.mark.ci_variants("True")
 @pytest.mark.parametrize("coalesce", [True, False])
 @virtual_time
 async def test_values_are_looked_up_by_their_claims_once_their_index_is_unique(coalesce):

@@ -73,6 +73,7 @@ def crash_at_second_command(leader, monkeypatch):
     monkeypatch.setattr(ordered_commands, "attempt_in_order", attempt)
 
 
+@pytest.mark.ci_variants("first-leader-True")
 @pytest.mark.parametrize(
     ("moment", "gateway", "is_unique"),
     [

@@ -132,6 +132,7 @@ def test_random_queries_give_what_a_scan_gives(seeds):
     assert seen.keys() == {"scan", "index", "ordered", "sorted"}
 
 
+@pytest.mark.ci_variants("limits0")
 @pytest.mark.parametrize("limits", [{}, {"page_examined_max": 2, "page_bytes_max": 300}])
 @virtual_time
 async def test_several_leading_values_merge_into_one_order(limits):
@@ -184,6 +185,7 @@ async def test_a_range_uses_both_bounds_until_the_first_array_and_after_a_rebuil
         assert (await query().explain()).examined == 4
 
 
+@pytest.mark.ci_variants("limits0")
 @pytest.mark.parametrize("limits", [{}, {"page_examined_max": 3}])
 @virtual_time
 async def test_entries_are_tested_alike_for_pages_counts_and_aggregates(limits):

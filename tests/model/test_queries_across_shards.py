@@ -114,6 +114,7 @@ async def test_a_function_that_only_reads_logs_nothing():
             assert await accounts.transaction(report) == (600, [1, 0], [False, False, False, True])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("transfers_query", [False, True])
 @virtual_time
 async def test_slow_sums_and_counts_finish_beside_a_transfer_loop(transfers_query):
@@ -145,6 +146,7 @@ async def test_slow_sums_and_counts_finish_beside_a_transfer_loop(transfers_quer
     assert 4 < next(runs) <= 4 * 4
 
 
+@pytest.mark.ci_variants("overlapping")
 @pytest.mark.parametrize(
     ("filter_of", "owner_of", "runs_max"),
     [

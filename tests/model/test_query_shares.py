@@ -49,6 +49,7 @@ async def answers(client):
     return found
 
 
+@pytest.mark.ci_variants("limits0")
 @pytest.mark.parametrize("limits", [{}, {"page_examined_max": 2, "page_counted_max": 2}])
 @virtual_time
 async def test_shares_give_what_a_gateway_gives(routes, limits):

@@ -173,6 +173,7 @@ async def cluster_with_players():
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("slips.txt-True", "correct_programs.txt-True")
 @pytest.mark.parametrize(
     ("table", "diagnostics"), [("slips.txt", True), ("correct_programs.txt", True), ("correct_programs.txt", False)]
 )

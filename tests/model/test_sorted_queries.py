@@ -36,6 +36,7 @@ def keys(*numbers):
     return [b"r/%03d" % each for each in numbers]
 
 
+@pytest.mark.ci_variants("3-limits0")
 @pytest.mark.parametrize(("nodes", "limits"), [(3, {}), (1, SMALL_PAGES)])
 @virtual_time
 async def test_a_sort_has_the_order_of_an_index(nodes, limits, monkeypatch):
@@ -78,6 +79,7 @@ async def test_mixed_directions_page_both_ways_with_any_option():
         assert await keys_of(query(page_token=first.next_page_token)) == expected[1:]
 
 
+@pytest.mark.ci_variants("limits0")
 @pytest.mark.parametrize("limits", [{}, SMALL_PAGES])
 @virtual_time
 async def test_any_source_can_be_sorted(limits, monkeypatch):
@@ -196,6 +198,7 @@ async def test_a_unique_value_is_found_by_its_claim_in_any_order(monkeypatch):
         assert (await several().explain()).sorted_by == ("-a", "g")
 
 
+@pytest.mark.ci_variants("limits0-1")
 @pytest.mark.parametrize(
     ("limits", "skipping_s"), [({}, 1), (SMALL_PAGES | {"page_items_max": 5}, 1), (SMALL_PAGES, 0)]
 )

@@ -92,7 +92,7 @@ class TurnOfOwnClient(AsyncTurn):
 either_plan = pytest.mark.parametrize("is_indexed", [True, False])
 
 
-@pytest.mark.parametrize("with_codes", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("with_codes", [False, pytest.param(True, marks=pytest.mark.exhaustive)])
 @virtual_time
 async def test_of_64_overlapping_bookings_one_commits(with_codes):
     """All have found the room free before the first commits. A unique value makes each commit an attempt with parts."""

@@ -70,6 +70,7 @@ def unsynced(entry: Entry) -> Entry:
     return replace(entry, kind=Kind.MARK, payload=b"begun -1")
 
 
+@pytest.mark.ci_variants("rocksdb", "sqlite")
 @pytest.mark.parametrize("kind", KINDS)
 def test_power_cuts(kind: str, library: Path, tmp_path: Path) -> None:
     """After a power cut an engine holds a prefix of the batches that includes all synced ones, and accepts writes."""
@@ -101,6 +102,7 @@ def test_a_sync_left_out_is_found(kind: str, power_cuts: type[PowerCuts], librar
     assert report.failures != []
 
 
+@pytest.mark.ci_variants("sqlite-rows.sqlite")
 @pytest.mark.parametrize(("kind", "file"), [("sqlite", "rows.sqlite"), (SQLITE_REWRITE, "rows-1.sqlite")])
 def test_recordings_of_sqlite_contain_its_maintenance(kind: str, file: str, library: Path, tmp_path: Path) -> None:
     """The power is also cut while large values are converted, a file is rewritten, and space is returned."""

@@ -32,6 +32,7 @@ async def write_during_steps(folder, kind):
     engine.close()
 
 
+@pytest.mark.ci_variants("compaction")
 @pytest.mark.parametrize("kind", ["compaction", "checkpoint"])
 def test_a_step_begins_no_log_after_an_unsynced_one(kind, tmp_path):
     """Each flushes the memtable, whatever has been written since the last sync."""

@@ -132,6 +132,7 @@ def test_an_engine_is_an_ordered_map(kind: str, tmp_path: Path) -> None:
     pair.engine.close()
 
 
+@pytest.mark.ci_variants("cut-rocksdb", "cut-sqlite")
 @pytest.mark.parametrize("kind", ENGINES)
 @pytest.mark.parametrize("damage", ["cut", "zeroed", "flipped"])
 def test_a_damaged_end_of_a_log_leaves_a_prefix(kind: str, damage: str, tmp_path: Path) -> None:

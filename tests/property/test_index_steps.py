@@ -138,7 +138,7 @@ def test_splicing_stores_what_decoding_does(seeds, monkeypatch):
         assert replayed(each.replica.calls) == each.replica.digests, seed
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.exhaustive)])
 def test_release_0_4_0_makes_the_same_steps_and_stores_the_same_bytes(seeds, tmp_path):
     replicas = [History(seed, level=4).replica for seed in range(seeds)]

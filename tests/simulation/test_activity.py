@@ -111,6 +111,7 @@ def test_each_delay_is_blamed_on_its_stage() -> None:
     assert "0 mutations were acknowledged" in violation
 
 
+@pytest.mark.exhaustive
 def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
     """Among cold keys in a fixed cycle. Keys need the right to read, and a node of an earlier release is named."""
 

@@ -61,6 +61,7 @@ async def restore(node, records, revisions=(), overwrite=False):
     return await node.backups.restore(pb2.RestoreRecordsRequest(records=records, overwrite=overwrite), soon(node))
 
 
+@pytest.mark.exhaustive
 def test_a_backup_outlasts_a_restore():
     """All checkers pass in the script that exposes the planted bugs of backups (P17)."""
     result = run_mixed(draw_for_backups(0), backup_outlasts_a_restore)
@@ -69,6 +70,7 @@ def test_a_backup_outlasts_a_restore():
         assert result.counts[met], met
 
 
+@pytest.mark.ci_variants("answer-0-False", "hold-0-True", "release-1-False", "read-1-True")
 @pytest.mark.parametrize("silently", [pytest.param(False, marks=pytest.mark.long), True])
 @pytest.mark.parametrize("victim", [0, pytest.param(1, marks=pytest.mark.long)])
 @pytest.mark.parametrize(

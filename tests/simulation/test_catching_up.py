@@ -56,6 +56,7 @@ async def problems(cluster: FaultFreeCluster, gateway: Machine) -> dict[str, str
     return {each.reason: each.message for each in status.problems}
 
 
+@pytest.mark.ci_variants("restart")
 @pytest.mark.parametrize("absence", ["restart", "isolation", "blocked log"])
 def test_the_cluster_is_degraded_until_a_returned_node_has_caught_up(absence: str) -> None:
     """Through every gateway, and also if nobody has asked the node while it was away."""
@@ -130,6 +131,7 @@ def test_a_node_that_is_cut_off_or_damaged_starts_over() -> None:
     assert run_script(script).violations == []
 
 
+@pytest.mark.exhaustive
 def test_an_empty_node_waits_until_all_lost_replicas_are_rebuilt() -> None:
     """Also those that are rebuilt on other nodes, which stay caught up meanwhile."""
 
@@ -157,6 +159,7 @@ def test_an_empty_node_waits_until_all_lost_replicas_are_rebuilt() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_groups_without_a_majority_keep_no_node_waiting_forever() -> None:
     """After a restart without two of five nodes, the other groups must get clients again."""
 

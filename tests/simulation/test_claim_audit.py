@@ -98,6 +98,7 @@ async def test_more_duplicates_than_a_claim_can_name_are_found_and_a_drop_ends_t
         assert DUPLICATES[0] not in await problems_of(node)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_values_that_move_during_a_scrub_are_no_finding():
     """A claim changes a moment after its record, and a follower is behind."""
@@ -159,6 +160,7 @@ async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_findin
         assert writing.cancel()
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_scrub_says_which_groups_it_could_not_compare():
     """Other nodes do not know the request, like those of version 0.2.0. With four nodes, some claims are remote."""

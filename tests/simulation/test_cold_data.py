@@ -70,6 +70,7 @@ def measured(work):
     return results
 
 
+@pytest.mark.ci_variants("gets-1", "filtered_page-1")
 @pytest.mark.parametrize(
     ("work", "reads_per_key"), [(gets, 1), (stale_gets, 1), (page, 1), (filtered_page, 1), (sets, 3 * 4)]
 )

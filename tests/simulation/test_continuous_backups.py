@@ -81,6 +81,7 @@ async def reason_of(call):
     return raised.value.reason
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", range(2))
 def test_rivals_share_a_standby_under_faults(seed):
     """Each step has one owner, and no batch is applied after a later step."""
@@ -129,6 +130,7 @@ async def test_one_of_three_rivals_gets_a_step():
         assert await refusing_groups(made.node(0)) == (() if kinds[winners[0]] == NORMAL else GROUPS)
 
 
+@pytest.mark.ci_variants("0-2-1")
 @pytest.mark.parametrize(("reached", "kind", "step"), [(0, FROZEN, 1), (3, FROZEN, 1), (3, NORMAL, 2)])
 @virtual_time
 async def test_a_gateway_may_die_while_it_changes_the_mode(reached, kind, step, monkeypatch):
@@ -213,6 +215,7 @@ async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
             await begin(node, journals.JOURNALS_MAX)
 
 
+@pytest.mark.ci_variants("0.25-1-1", "5-1-1")
 @pytest.mark.parametrize(
     ("sync_s", "slow", "nodes"),
     [
@@ -257,6 +260,7 @@ async def test_slow_commits_stop_neither_backups_nor_points(sync_s, slow, nodes)
                 writer.cancel()
 
 
+@pytest.mark.ci_variants("gateway")
 @pytest.mark.parametrize("lost", ["gateway", "leader", "call"])
 @virtual_time
 async def test_a_long_hold_ends_soon_after_its_attempt_is_lost(lost, monkeypatch):

@@ -108,6 +108,7 @@ def test_restarted_copies_of_a_cluster_stop_no_original(is_stopped: bool, runs_a
     run_with_copies(scenario)
 
 
+@pytest.mark.ci_variants("in place-it dials")
 @pytest.mark.parametrize("rank", [0, 2], ids=["it dials", "it is dialled"])
 @pytest.mark.parametrize("is_moved", [False, True], ids=["in place", "at another address"])
 def test_a_disk_that_was_rolled_back_is_caught_at_each_start(is_moved: bool, rank: int) -> None:

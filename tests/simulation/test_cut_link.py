@@ -33,6 +33,7 @@ async def serve_everything(cluster: FaultFreeCluster, through: str) -> None:
     assert len(page.matches) == RECORDS
 
 
+@pytest.mark.ci_variants("False")
 @pytest.mark.parametrize("is_one_way", [False, True])
 def test_every_node_serves_every_key_while_one_link_is_down(is_one_way: bool) -> None:
     """The requests go through a third node. Afterwards they go directly again."""

@@ -24,6 +24,7 @@ def terms_of(cluster: ScriptedCluster) -> dict[int, int]:
     return {group: groups.term(group) for group in groups.group_ids}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "round_trip_ms", [pytest.param(ROUND_TRIP_MS_DEFAULT, marks=pytest.mark.exhaustive), ROUND_TRIP_MS_MAX]
 )

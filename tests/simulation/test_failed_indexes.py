@@ -24,6 +24,7 @@ async def problems_of(node):
     return [(each.reason, each.message.rpartition(": ")[2]) for each in status.problems]
 
 
+@pytest.mark.ci_variants("False")
 @pytest.mark.parametrize("unique", [False, True])
 @virtual_time
 async def test_a_failed_index_refuses_no_write_in_any_partition(unique):
@@ -62,6 +63,7 @@ async def test_no_partition_answers_for_a_failed_index():
             await node.gateway.get_by_index(query, soon(node))
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_below_its_level_a_failure_stays_in_its_partition(monkeypatch):
     """Replicas of release 0.2.0 would not know the mark in the catalog. It follows when the level allows it."""

@@ -74,6 +74,7 @@ def test_a_flapping_node_causes_no_endless_moves() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_time_is_neither_lost_with_the_system_leader_nor_gained_by_a_suspension() -> None:
     """All clocks jump by an hour, and the leader restarts twice within `heal_after_s`."""
 
@@ -121,6 +122,7 @@ def test_an_outage_of_the_network_does_not_count() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_node_that_returns_does_not_serve_its_old_replicas() -> None:
     """Not even to a stale read, in the seconds before it deletes them."""
 
@@ -149,6 +151,7 @@ def test_a_node_that_returns_does_not_serve_its_old_replicas() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_node_returns_while_its_replicas_are_being_rebuilt() -> None:
     """It keeps those that have not moved, and gets the others back."""
 
@@ -171,6 +174,7 @@ def test_a_node_returns_while_its_replicas_are_being_rebuilt() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_the_processes_of_a_host_are_vacated_together_when_there_is_another_host() -> None:
     """With three hosts the cluster waits, and heals when a fourth one joins."""
 
@@ -186,6 +190,7 @@ def test_the_processes_of_a_host_are_vacated_together_when_there_is_another_host
     run(scenario, 5)
 
 
+@pytest.mark.ci_variants("places0-dead0-TOO_FEW_NODES")
 @pytest.mark.parametrize(
     ("places", "dead", "reason"),
     [
@@ -210,6 +215,7 @@ def test_the_cluster_does_not_give_up_its_spread(places: list[str], dead: list[s
     run(scenario, len(places))
 
 
+@pytest.mark.exhaustive
 def test_the_cluster_waits_while_many_nodes_are_silent_or_a_group_has_no_majority() -> None:
     """Two nodes of five are many. Two of one host are not, but some partition has needed them both."""
 
@@ -269,6 +275,7 @@ def test_one_obstacle_after_the_other_keeps_a_node_from_being_vacated() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_scale_down_waits_for_a_vacated_node_that_it_needs() -> None:
     """Of three remaining nodes one wants to leave, as a pod does. It serves until the dead one is replaced."""
 
@@ -290,6 +297,7 @@ def test_a_scale_down_waits_for_a_vacated_node_that_it_needs() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_cluster_of_an_earlier_release_heals_after_its_upgrade_and_one_command() -> None:
     """Below feature level 3 the command is refused."""
 

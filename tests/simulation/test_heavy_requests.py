@@ -155,6 +155,7 @@ def follower_of(made, key):
     return next(made.node(number) for number in range(3) if group not in made.led_by(number))
 
 
+@pytest.mark.ci_variants("entries-480", "sums-50")
 @pytest.mark.parametrize("distinct_keys", [480, 50])
 @pytest.mark.parametrize(
     "operation",
@@ -312,6 +313,7 @@ async def test_small_patches_are_computed_in_slices(monkeypatch):
     assert max(computed.sums) <= 2 * SLICE_WORK_MAX // PATCH_WORK
 
 
+@pytest.mark.ci_variants("0")
 @pytest.mark.parametrize("gateway", [0, 1, 2])
 @virtual_time
 async def test_the_writes_of_a_key_keep_their_order_behind_a_heavy_command(gateway):
@@ -405,6 +407,7 @@ async def test_a_build_and_a_drop_are_sliced_by_their_work(derived, written):
     assert max(written) < SLICE_WORK_MAX + MIB
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
     """And it still verifies each record in each index, and each entry."""

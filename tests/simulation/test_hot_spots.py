@@ -42,6 +42,7 @@ async def test_a_large_tag_stands_out_only_above_the_minimum_and_among_smaller_p
         assert not await problems_of(node)
 
 
+@pytest.mark.ci_variants("cart/{ann}/%d-the hash tag 'ann'", "even/%d-None")
 @pytest.mark.parametrize(
     ("key", "named"), [(b"cart/{ann}/%d", "the hash tag 'ann'"), (b"ann%.0b", "hottest keys"), (b"even/%d", None)]
 )

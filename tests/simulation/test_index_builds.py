@@ -135,6 +135,7 @@ async def test_a_full_disk_delays_a_build_but_not_a_drop():
         assert (await found(node, b"x"), await found(node, b"x", "old")) == (RECORDS, 0)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_the_list_answers_while_partitions_are_down():
     """It does not claim that an index is ready. A change needs all partitions."""
@@ -154,6 +155,7 @@ async def test_the_list_answers_while_partitions_are_down():
             await create(node, "other")
 
 
+@pytest.mark.ci_variants("another value")
 @pytest.mark.parametrize("planted", ["no index key", "another value", "no entry"])
 @virtual_time
 async def test_a_scrub_repairs_derived_entries(planted):
@@ -177,6 +179,7 @@ async def test_a_scrub_repairs_derived_entries(planted):
         assert (engine.get(row_key), await found(node, b"y"), await damage_on(node)) == (stored, 0, [])
 
 
+@pytest.mark.ci_variants("0.002")
 @pytest.mark.parametrize("delay_s", [0.0, 0.001, 0.002, 0.004, 0.008])
 @virtual_time
 async def test_a_batch_keeps_its_order_across_a_new_catalog(delay_s):

@@ -6,7 +6,7 @@ from simulation.workloads.index_scripts import draw_for_indexes, index_is_built_
 from simulation.workloads.mixed_run import run_mixed
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_declared_indexes_are_complete_and_never_stale():
     """All checkers pass while indexes are created, built, tried again and dropped (P15)."""
     result = run_mixed(draw_for_indexes(0), index_is_built_twice)

@@ -45,6 +45,7 @@ async def watch_deletion(cluster: FaultFreeCluster, prefix: bytes) -> list[bytes
     return await cluster.run_on("n2", work)
 
 
+@pytest.mark.ci_variants("its own")
 @pytest.mark.parametrize(("prefix", "expected"), [(TAG, [*KEYS, LAST]), (LAST, [LAST])], ids=["its own", "another"])
 def test_one_large_entry_compacts_no_watcher(prefix: bytes, expected: list[bytes], monkeypatch) -> None:
     """From feature level 2 on. Before, all replicas evict as the earlier release does. The excess is given back."""

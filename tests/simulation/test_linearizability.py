@@ -64,7 +64,7 @@ def change_an_answer(rng: random.Random, mutations: list[Mutation], reads: list[
         moved.invoked, moved.returned = moved.invoked + 3, moved.returned + 3
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_it_agrees_with_the_reference_checker() -> None:
     """On 10,000 small histories the checker agrees with the reference checker."""
     rng = random.Random(7)
@@ -119,7 +119,7 @@ def long_history(rng: random.Random, operations: int) -> History:
     return mutations, reads
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_long_history_is_checked_quickly() -> None:
     """5,000 operations on one key, hundreds of unknown outcome, take less than a second."""
     mutations, reads = long_history(random.Random(3), LONG_HISTORY)

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.long
 SAMPLE_S = 0.05
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("fault", "seed"),
     [
@@ -39,6 +40,7 @@ def leads(cluster: ScriptedCluster, name: str) -> bool:
     return any(map(groups.is_leader, groups.group_ids))
 
 
+@pytest.mark.ci_variants("gRPC")
 @pytest.mark.parametrize("carrier", ["gRPC", "WebSocket"])
 def test_a_node_with_a_cut_carrier_is_not_elected_again(carrier: str) -> None:
     """It loses its leaderships once, although its other carrier works."""

@@ -58,5 +58,6 @@ async def end_with_logs_for_a_lost_member(simulator: Simulator) -> None:
     assert simulator._long_logs()
 
 
+@pytest.mark.exhaustive
 def test_a_log_that_is_kept_until_a_lost_member_stops_gaining_is_no_violation() -> None:
     assert run_scenario(end_with_logs_for_a_lost_member, 0).violations == []

@@ -24,6 +24,7 @@ OBSTACLES = ["no table files", "slow link", "little space", "another voter is do
 LOSSES = [pytest.param(each, marks=pytest.mark.exhaustive) for each in ("the leader dies", "the other voter dies")]
 
 
+@pytest.mark.ci_variants("none", "slow link")
 @pytest.mark.parametrize("obstacle", ["none", *OBSTACLES, *LOSSES])
 def test_a_slow_replay_gives_way_to_a_snapshot(obstacle: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """With an obstacle, the replica keeps its rows and catches up from the log.

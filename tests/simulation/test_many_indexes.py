@@ -95,6 +95,7 @@ async def planned(node, value):
     await node.gateway.query(queries_pb2.QueryRequest(criteria=criteria), soon(node))
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "count", [pytest.param(200, marks=pytest.mark.long), pytest.param(DEFINITIONS_MAX, marks=pytest.mark.exhaustive)]
 )
@@ -209,7 +210,7 @@ def test_the_first_rules_never_reach_the_limit_of_all_indexes():
     assert len(deriver.entries(b"k", listing(128, size=127))) == 40 * 128
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_list_of_a_thousand_is_unique_and_a_record_stays_within_its_total():
     """A build fails at a record that the index would take beyond the total, so that the record can be written again."""

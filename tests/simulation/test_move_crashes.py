@@ -34,6 +34,7 @@ def check(chosen: Sequence[Crash]) -> None:
     assert wrong == []
 
 
+@pytest.mark.exhaustive
 def test_every_kind_of_step_occurs(steps: Sequence[Step]) -> None:
     """A join and a decommission take all steps. Snapshots have several chunks, and every role occurs."""
     assert {step.name for step in steps} == set(STEPS)
@@ -42,6 +43,7 @@ def test_every_kind_of_step_occurs(steps: Sequence[Step]) -> None:
     assert any(len(set(step.machines.values())) == 4 for step in steps)
 
 
+@pytest.mark.exhaustive
 def test_a_crash_happens_at_its_step(steps: Sequence[Step]) -> None:
     """The run has the same steps as the one without a crash up to the crash, and others after it."""
     crash = one_each(steps)[len(steps) // 2]

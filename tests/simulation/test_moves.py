@@ -50,6 +50,7 @@ def test_a_joining_node_gets_its_share_of_replicas() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_progress_is_committed_rarely_and_the_end_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Four nodes have the interval of a huge cluster here, where each epoch costs every node much gossip."""
     monkeypatch.setattr(rebalancer, "PROGRESS_S_PER_NODE", 100.0)
@@ -185,6 +186,7 @@ def test_the_replication_factor_can_be_changed() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_an_orphaned_replica_is_destroyed() -> None:
     """A replica that missed its own removal gets no messages. It asks the leader and is then destroyed."""
 
@@ -278,6 +280,7 @@ def test_a_new_node_replaces_the_dead_node_of_its_name() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_move_its_copy_and_the_metrics_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     """The new node receives so slowly that its first copies stall. No replica is missing, so the cluster is healthy."""
     monkeypatch.setattr(progress, "STALLED_S", progress.HELD_S)

@@ -123,6 +123,7 @@ def plain_configurations(cluster: FaultFreeCluster) -> list[Configuration]:
     return [leader.configuration for leader in leaders if not leader.configuration.is_joint]
 
 
+@pytest.mark.ci_variants("move-zone-a-1-0.004", "3 to 5-host-a-1-0.002")
 @pytest.mark.parametrize(
     ("change", "label", "lost", "step", "after_s"),
     [
@@ -137,12 +138,14 @@ def test_every_group_survives_the_loss(change: str, label: str, lost: str, step:
     assert simulate(change_and_lose(change, label, lost, step, after_s)) == []
 
 
+@pytest.mark.ci_variants("1")
 @LONG
 @pytest.mark.parametrize("step", [1, 2])
 def test_every_group_survives_the_loss_although_all_other_hosts_restart(step: int) -> None:
     assert simulate(change_and_lose("move", "host", "a", step, 0.02, restarted="bc")) == []
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("change", "lost"),
     [("move", "a"), pytest.param("3 to 5", "a", marks=LONG), pytest.param("5 to 3", "a", marks=LONG)],
@@ -154,6 +157,7 @@ def test_single_steps_lose_the_quorum_and_break_the_invariant(change: str, lost:
     assert violations[-1] == "a group is stuck"
 
 
+@pytest.mark.exhaustive
 @LONG
 def test_a_move_ends_although_no_other_node_accepts_a_leadership() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
@@ -168,6 +172,7 @@ def test_a_move_ends_although_no_other_node_accepts_a_leadership() -> None:
     run(scenario, founders=4)
 
 
+@pytest.mark.exhaustive
 @LONG
 def test_a_fourth_replica_is_copied_but_does_not_vote_while_the_node_of_the_fifth_is_down() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
@@ -191,6 +196,7 @@ def test_a_fourth_replica_is_copied_but_does_not_vote_while_the_node_of_the_fift
     run(scenario, founders=5)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=EXHAUSTIVE if seed else LONG) for seed in range(14)])
 def test_no_request_fails_while_voters_change_and_a_host_fails(seed: int) -> None:
     rng, change = Random(seed), [*CHANGES.values()][seed % len(CHANGES)]

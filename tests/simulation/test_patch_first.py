@@ -75,6 +75,7 @@ async def stalled(node, step, request):
     return attempt, go_on
 
 
+@pytest.mark.ci_variants("3-order_by0")
 @pytest.mark.parametrize("order_by", [(), ("a",)])
 @pytest.mark.parametrize("gateways", [1, 3])
 @virtual_time
@@ -153,6 +154,7 @@ async def test_a_resolved_request_takes_nothing(step):
         assert await take(node, adding()) == KEYS[0]
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_an_id_serves_one_request_of_one_user_for_five_minutes():
     ann, bob = (Permissions(name, dict.fromkeys(Right, (b"",))) for name in ("ann", "bob"))
@@ -174,6 +176,7 @@ async def test_an_id_serves_one_request_of_one_user_for_five_minutes():
         assert await fields(node, keys=KEYS[:4]) == [1, 1, 1, None]
 
 
+@pytest.mark.ci_variants("1")
 @pytest.mark.parametrize("gateways", [1, 3])
 @virtual_time
 async def test_a_patch_that_keeps_the_match_gets_the_record_that_is_first_by_then(gateways):

@@ -57,6 +57,7 @@ async def fields(node, name="n", keys=KEYS):
     return [json.loads(await value_of(node, key)).get(name) for key in keys]
 
 
+@pytest.mark.ci_variants("scanned")
 @pytest.mark.parametrize("sorted_keys_max", [1, 8, 100], ids=["scanned", "few partitions", "all at once"])
 @virtual_time
 async def test_a_patch_that_moves_records_forward_in_their_index_changes_each_once(monkeypatch, sorted_keys_max):
@@ -70,6 +71,7 @@ async def test_a_patch_that_moves_records_forward_in_their_index_changes_each_on
         assert await fields(node, "a", [*KEYS, b"other"]) == [*range(5, 5 + len(KEYS)), -1]
 
 
+@pytest.mark.ci_variants('{"a": {"$gte": 0}}')
 @pytest.mark.parametrize("wanted", [FROM_ZERO, '{"a": 1}', '{"a": {"$in": [1, 2, 3]}}', '{"b": true}'])
 @virtual_time
 async def test_records_with_several_entries_that_others_move_are_neither_missed_nor_repeated(monkeypatch, wanted):
@@ -117,6 +119,7 @@ async def test_a_repeated_page_patches_nothing_and_only_one_of_its_tokens_contin
         assert await fields(node) == [1] * len(KEYS)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("pauses_s", [(0, 400), (200, 200)], ids=["late", "late repetition"])
 @virtual_time
 async def test_a_token_whose_outcomes_may_be_gone_is_refused(pauses_s):

@@ -41,6 +41,7 @@ def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.
     assert max(len(frame.commands.ids) for frame in frames) > 1
 
 
+@pytest.mark.exhaustive
 def test_it_detects_a_lookup_that_joins_a_query_in_flight(monkeypatch: pytest.MonkeyPatch) -> None:
     """The planted bug leaves a party open after its request was sent."""
 

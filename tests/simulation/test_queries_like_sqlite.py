@@ -139,6 +139,7 @@ async def check_deletion(node, query, database, rows):
         await put(node, key.encode(), value.encode())
 
 
+@pytest.mark.ci_variants("0")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("RINGHOLD_QUERY_SEEDS", "2"))))
 @virtual_time
 async def test_queries_agree_with_sqlite(seed, monkeypatch):

@@ -293,6 +293,7 @@ async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_differen
         assert await look_up(node, "x") == ("CLAIM", [key])
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_lookup_finds_a_record_whose_partition_has_switched_to_a_successor(monkeypatch):
     """The partition of the old claim has not heard of the switch, and gets no claim of the new value."""
@@ -317,6 +318,7 @@ async def test_a_lookup_finds_a_record_whose_partition_has_switched_to_a_success
         assert await look_up(node, "x") == ("CLAIM", [key])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("cause", ["level 2", "recovery"])
 @virtual_time
 async def test_an_index_that_may_lack_claims_is_asked_in_all_partitions_until_its_rebuild(cause):

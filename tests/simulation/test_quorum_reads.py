@@ -70,6 +70,7 @@ async def test_the_features_work_together():
         assert not made.failures
 
 
+@pytest.mark.exhaustive
 def test_nodes_join_leave_and_are_healed():
     async def scenario(made: HealingCluster) -> None:
         for machine in made.machines:

@@ -162,7 +162,7 @@ async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_
             await value_of(node, key)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_them_again(monkeypatch):
     """Neither after writes nor after a failover. Nested prefixes have a figure each."""
@@ -394,6 +394,7 @@ async def build_over_lists(node, prefix, user=""):
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("tenant-q/")
 @pytest.mark.parametrize(("user", "prefix"), [("tenant", b"q/"), ("tenant", b"q"), ("root", b"q/")])
 @virtual_time
 async def test_a_build_fails_where_it_uses_up_a_quota_and_can_be_repeated(user, prefix):
@@ -452,7 +453,7 @@ async def test_a_standby_builds_beyond_its_quota():
         assert (await build_over_lists(node, b"q/")).state == indexes_pb2.INDEX_STATE_READY
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_tallies_are_right_after_a_crash_during_or_after_copies():
     async with cluster() as made:

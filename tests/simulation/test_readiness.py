@@ -49,6 +49,7 @@ def is_serving(machine: Machine) -> bool:
     return machine.health_reports[-1]
 
 
+@pytest.mark.ci_variants("2-0", "3-0")
 @pytest.mark.parametrize(("nodes", "resting_s"), [(2, 0), (3, 0), (7, 8)])
 def test_an_isolated_node_is_not_ready_until_it_reconnects(nodes: int, resting_s: float) -> None:
     """Of two nodes neither has a majority. Among seven, some links rest."""
@@ -82,6 +83,7 @@ async def readiness_of(machine: Machine) -> tuple[bool, bool, bool]:
     return not machine.node.reason_not_ready(), is_serving(machine), (await samples_of(machine))["ready"] == 1
 
 
+@pytest.mark.ci_variants("True")
 @pytest.mark.parametrize("has_users", [True, False])
 def test_with_users_readiness_needs_a_quorum_of_the_system_group(has_users: bool) -> None:
     """Every partition keeps its majority. The status remains available, and names the voters."""
@@ -219,6 +221,7 @@ def test_a_node_that_restarts_alone_is_ready_only_with_a_peer() -> None:
     run(scenario, 3)
 
 
+@pytest.mark.ci_variants("True")
 @pytest.mark.parametrize("exits", [True, False])
 def test_a_decommissioned_node_can_finish_its_requests(exits: bool) -> None:
     """Its peers have already removed it. They disconnect when it exits, or after a few seconds."""

@@ -118,6 +118,7 @@ async def test_changed_missing_and_extra_records_are_found():
         assert false_alarms(made.wiring.network.trace.lines)
 
 
+@pytest.mark.ci_variants("leader")
 @pytest.mark.parametrize("rank", [0, 1], ids=["leader", "follower"])
 @virtual_time
 async def test_a_difference_is_reported_until_an_operator_rebuilds_the_minority(rank):
@@ -215,6 +216,7 @@ async def restart(machine):
     await eventually(lambda: machine.is_ready)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_rebuilt_replica_avoids_a_wrong_leader_until_that_is_corrected():
     """Also across restarts, and if only its peers have found the leader's wrong record."""
@@ -268,6 +270,7 @@ async def test_a_replica_stays_reported_if_another_one_differs_earlier_in_its_ra
         assert Difference(GROUP, KEYS[6], KEYS[6], (wrong.node_id,), is_minority=True) in tracked
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_rebuilt_replicas_that_lag_do_not_wait_for_each_other(monkeypatch):
     monkeypatch.setattr("simulation.world.machines.REPLICATION_FACTOR_DEFAULT", 5)
@@ -291,6 +294,7 @@ async def test_rebuilt_replicas_that_lag_do_not_wait_for_each_other(monkeypatch)
         assert [await wrong_keys_once_rebuilt(each) for each in lagging] == [[], []]
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("returns", [True, False], ids=["returns", "removed"])
 @virtual_time
 async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(returns):
@@ -330,6 +334,7 @@ async def test_a_rebuild_does_not_wait_for_a_node_that_has_lost_its_good_replica
         assert await wrong_keys_once_rebuilt(rebuilt) == [KEYS[4]]
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_rebuild_waits_for_a_good_node_that_is_stopping():
     async with filled() as (_, machines):
@@ -362,6 +367,7 @@ async def test_a_rebuild_looks_beyond_a_neighbor_with_the_same_wrong_record(monk
         assert await wrong_keys_once_rebuilt(neighbor) == []
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_writes_expiries_and_divided_entries_start_no_search(monkeypatch):
     """A needless search reports nothing, so it would only show as a slow scrub."""

@@ -106,6 +106,7 @@ async def count_under_faults(simulator, rng):
     assert {each.value for each in reads} == {b"1"}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 5))])
 def test_each_id_counts_once(seed):
     """Its attempts overlap, and the last comes more than a minute later."""

@@ -90,6 +90,7 @@ def test_a_user_without_rights_ends_only_its_own_sessions_and_not_too_many() -> 
     run_without_faults(scenario)
 
 
+@pytest.mark.ci_variants("cut off")
 @pytest.mark.parametrize("channels", [tuple(Channel), (Channel.CALLS, Channel.RAFT)], ids=["cut off", "without HTTP"])
 def test_a_node_that_misses_a_revocation_is_named_and_loses_its_lease(channels) -> None:
     """It gets the lease back with the rules. The others keep theirs."""

@@ -124,6 +124,7 @@ def test_moves_wait_for_room_and_clients_go_on_writing(
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pytest.MonkeyPatch) -> None:
     async def gauges(cluster: FaultFreeCluster) -> list[float]:
         return sorted([(await samples_of(machine))["no_room_to_heal"] for machine in cluster.machines])
@@ -167,6 +168,7 @@ def test_copies_leave_the_reserve_alone_although_their_estimates_are_far_too_low
         run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_damaged_replica_is_rebuilt_in_its_own_space() -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:
         await load(cluster)
@@ -196,6 +198,7 @@ def test_a_stopped_replica_keeps_its_good_rows_if_the_copy_does_not_fit() -> Non
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("begin", [pytest.param(two_nodes_of_a_host_join, marks=pytest.mark.exhaustive), a_node_dies])
 def test_replicas_move_if_they_fit_when_compressed(begin: Callable, monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(cluster: FaultFreeCluster) -> None:

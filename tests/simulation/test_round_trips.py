@@ -48,6 +48,7 @@ def setting(values, **fields):
     return kv_pb2.TransactRequest(then=sets, **fields)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_inserting_a_unique_value_takes_at_most_six_round_trips():
     """That holds wherever the home, the other record and the claim are led. The values spread the claims."""
@@ -96,6 +97,7 @@ async def test_a_wrongly_predicted_claim_is_not_committed():
                 await put(node, b"rival", b'{"a": 1}')
 
 
+@pytest.mark.ci_variants("1-10")
 @pytest.mark.parametrize(("gateways", "round_trips_max"), [(1, 10), (3, 30)])
 @virtual_time
 async def test_workers_that_skip_locked_jobs_claim_in_parallel(gateways, round_trips_max):

@@ -12,6 +12,22 @@ pytestmark = pytest.mark.long
 SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_SCRIPTS.values()])
 
 
+@pytest.mark.ci_variants(
+    "power_fails_before_a_follower_syncs",
+    "leader_gives_up_with_an_entry_in_flight",
+    "request_is_retried_after_its_window",
+    "leader_gets_only_heartbeats",
+    "damaged_row_is_read",
+    "node_starts_on_an_outdated_copy",
+    "node_starts_with_a_damaged_entry",
+    "node_starts_with_a_damaged_vote",
+    "node_crashes_during_an_installation",
+    "stale_read_during_an_installation",
+    "snapshot_is_resumed_after_a_write",
+    "new_node_serves_before_it_has_replicas",
+    "change_is_sent_to_a_deposed_leader",
+    "disk_is_lost_permanently",
+)
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)
 def test_a_script_keeps_all_guarantees_and_takes_its_paths(script) -> None:
     """Without a planted bug there is no violation, and the run takes each rare path that relies on this script."""

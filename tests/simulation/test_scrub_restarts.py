@@ -125,6 +125,7 @@ async def test_a_damaged_record_of_the_scrub_is_reported_and_replaced():
         assert await damage_on(node) == []
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_duplicates_stay_reported_until_they_are_corrected():
     """The scrub may not return to them for days."""

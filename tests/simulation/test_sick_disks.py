@@ -83,6 +83,7 @@ def test_a_node_that_stores_nothing_is_healed_and_returns() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_slow_disk_hands_over_its_leaderships_until_it_is_fast() -> None:
     """It keeps its replicas, and needs no write of a client to show that it is still slow, or has recovered."""
 
@@ -105,6 +106,7 @@ def test_a_slow_disk_hands_over_its_leaderships_until_it_is_fast() -> None:
     run(scenario, 4)
 
 
+@pytest.mark.exhaustive
 def test_a_stalled_node_gets_no_replicas() -> None:
     """A decommission makes it a target, and waits as for a dead node. It can be removed like one."""
 
@@ -193,6 +195,7 @@ async def slow_down(cluster: HealingCluster, name: str) -> None:
         await cluster.wait_until(lambda: not cluster.node(name).groups.led_groups)
 
 
+@pytest.mark.exhaustive
 def test_a_damaged_leader_hands_over_to_a_slow_disk_if_no_other_is_left() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)
@@ -208,6 +211,7 @@ def test_a_damaged_leader_hands_over_to_a_slow_disk_if_no_other_is_left() -> Non
     run(scenario, 3)
 
 
+@pytest.mark.exhaustive
 def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
     """The leader must hand over before it is removed."""
 
@@ -222,6 +226,7 @@ def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
     run(scenario, 3)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "sync_s", [pytest.param(0.7, marks=pytest.mark.exhaustive), 1.2, pytest.param(4, marks=pytest.mark.exhaustive)]
 )
@@ -253,6 +258,7 @@ def test_a_slow_majority_lets_a_fast_node_lead() -> None:
     run(scenario, 3)
 
 
+@pytest.mark.exhaustive
 def test_a_transfer_waits_for_the_syncs_of_its_target() -> None:
     """The disk of the preferred leader is slower than the timeout, but not ten times as slow as the others."""
 

@@ -45,6 +45,7 @@ def terms(machine: Machine) -> list[int]:
     return [machine.node.groups.term(group) for group in machine.node.groups.group_ids]
 
 
+@pytest.mark.ci_variants("leader")
 @pytest.mark.parametrize("position", [0, 1], ids=["leader", "follower"])
 def test_a_disk_hangs_for_longer_than_any_deadline(position: int) -> None:
     """Its node stays responsive, and hands its leaderships over instead of being voted out."""
@@ -61,6 +62,7 @@ def test_a_disk_hangs_for_longer_than_any_deadline(position: int) -> None:
     assert not run_script(script).violations
 
 
+@pytest.mark.ci_variants("slow leader", "all slow")
 @pytest.mark.parametrize(
     ("positions", "stuck_s"),
     [([0], 0), ([1], 0), ([0, 1, 2], 0), ([0, 1, 2], 0.8)],

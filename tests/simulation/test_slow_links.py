@@ -119,6 +119,7 @@ def test_a_returning_node_gets_the_log_once_and_leads_only_afterwards() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.ci_variants("target")
 @pytest.mark.parametrize("bottleneck", ["target", "source"])
 def test_a_join_that_writes_outrun_waits_and_says_so(bottleneck: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """No write is late, also if the transfer shares the leader's link with it. The join ends once writes allow."""
@@ -153,6 +154,7 @@ def test_a_join_that_writes_outrun_waits_and_says_so(bottleneck: str, monkeypatc
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("shared", ["source", "target"])
 def test_a_repair_passes_an_outrun_move(shared: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The move has the only slot of both its nodes, and keeps its progress. Other moves still wait."""
@@ -227,6 +229,7 @@ def test_a_transfer_is_a_repair_only_if_an_established_voter_is_missing() -> Non
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -256,6 +259,7 @@ def test_a_leader_without_enough_bandwidth_hands_over_when_it_is_decommissioned(
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_joiner_that_can_follow_but_not_lead_hands_back() -> None:
     """Its link carries one and a half times the writes, and a leader needs twice. None of them fails."""
 
@@ -285,6 +289,7 @@ def test_a_joiner_that_can_follow_but_not_lead_hands_back() -> None:
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("call", "link_mib"), [("set", 1.5), pytest.param("get", 1.5, marks=pytest.mark.exhaustive), ("set", 4)]
 )
@@ -324,6 +329,7 @@ def test_a_joiner_gets_a_busy_partition_only_if_its_link_can_lead_it(call: str, 
     run_without_faults(scenario)
 
 
+@pytest.mark.exhaustive
 def test_a_leader_can_drain_after_both_followers_fail_the_link_test(monkeypatch: pytest.MonkeyPatch) -> None:
     """As at the last step of a rolling restart. Only one of them refuses leadership."""
 
@@ -347,6 +353,7 @@ def test_a_leader_can_drain_after_both_followers_fail_the_link_test(monkeypatch:
     run_without_faults(scenario)
 
 
+@pytest.mark.ci_variants("False")
 @pytest.mark.parametrize("is_needed", [False, True])
 def test_catching_up_is_paced_while_writers_are_delayed(is_needed: bool) -> None:
     """The member still gains ground, and gets the log at full speed if commits wait for it."""

@@ -88,6 +88,7 @@ def test_a_transaction_commits_although_a_step_is_slow() -> None:
     run(scenario, 3)
 
 
+@pytest.mark.ci_variants("frozen", "hung disk")
 @pytest.mark.parametrize("fault", ["frozen", "isolated", "in a minority", "hung disk"])
 def test_a_leader_that_does_not_work_is_given_up(fault: str) -> None:
     """All but the frozen one still answer the client's pings. The gateway has no replica, so it sees no election."""
@@ -113,6 +114,7 @@ def test_a_leader_that_does_not_work_is_given_up(fault: str) -> None:
     run(scenario, 5)
 
 
+@pytest.mark.exhaustive
 def test_a_client_leaves_a_gateway_that_only_hears_of_the_leader() -> None:
     """A follower names the leader again and again, but no node that the gateway reaches can relay to it."""
 

@@ -69,6 +69,7 @@ def requests_for(name: bytes) -> list[object]:
     ]
 
 
+@pytest.mark.ci_variants("isolated", "killed")
 @pytest.mark.parametrize("fault", ["isolated", "cannot send", "killed", "zone isolated"])
 def test_the_loss_of_a_node_fails_no_call(fault: str) -> None:
     """The fault meets calls at every stage, at the faulty node and at another gateway. Increments apply once."""

@@ -27,6 +27,22 @@ def test_a_restore_of_half_a_transfer_is_noticed():
     assert "is restored with the balances [99, 100" in run_restores([Backup([50], records)], 0).violations[0]
 
 
+@pytest.mark.ci_variants(
+    "gateway_stops_before_the_finish",
+    "gateway_stops_before_the_decision",
+    "each_writes_what_the_other_has_read",
+    "all_nodes_restart_with_a_lock",
+    "prepare_arrives_again_after_the_finish",
+    "lease_ends_under_a_lock",
+    "backup_begins_before_the_finish",
+    "address_moves_during_a_lookup",
+    "batch_stops_after_its_claims",
+    "two_users_want_one_address",
+    "two_guests_find_a_room_free",
+    "member_moves_away_and_back",
+    "rival_joins_before_the_decision",
+    "reader_straddles_an_unfinished_transaction",
+)
 @pytest.mark.parametrize(
     "script", [*SCRIPTS, squad_is_queried_before_a_touch_finishes], ids=lambda script: script.__name__
 )
@@ -36,6 +52,7 @@ def test_a_script_keeps_all_guarantees(script):
     assert not result.violations, result.describe()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "bug",
     [pytest.param(bug, marks=() if bug in SHORT_TESTS else pytest.mark.exhaustive) for bug in TRANSACTION_SCRIPTS],

@@ -50,6 +50,7 @@ async def cut_power(cluster: FaultFreeCluster) -> None:
         machine.boot()
 
 
+@pytest.mark.ci_variants("restart_leader")
 @pytest.mark.parametrize("fault", [flap_link, restart_leader, cut_power])
 def test_a_ttl_ends_although_leaders_change(fault: Callable[[FaultFreeCluster], Awaitable[None]]) -> None:
     """Nothing else is written, and each leader serves for less than three seconds."""

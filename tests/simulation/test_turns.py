@@ -137,6 +137,7 @@ def with_bank(accounts: int, scenario: Callable[[Bank, FaultFreeCluster], Awaita
     run_without_faults(run)
 
 
+@pytest.mark.ci_variants("12-2")
 @pytest.mark.parametrize(("clients", "accounts"), [(64, 10), (12, 2)])
 def test_rivals_are_served_in_order(clients: int, accounts: int) -> None:
     """No call takes much longer than the average one, and few runs are in vain."""
@@ -239,6 +240,7 @@ def test_a_transaction_that_loses_to_plain_writes_lets_others_pass() -> None:
     with_bank(2, scenario)
 
 
+@pytest.mark.exhaustive
 def test_the_loss_of_a_node_with_its_queues_fails_no_call() -> None:
     async def scenario(bank: Bank, cluster: FaultFreeCluster) -> None:
         rivals = [bank.transfer_until(bank.client(), lambda: len(bank.latencies_s) >= 60) for _ in range(8)]
@@ -251,6 +253,7 @@ def test_the_loss_of_a_node_with_its_queues_fails_no_call() -> None:
     with_bank(4, scenario)
 
 
+@pytest.mark.exhaustive
 def test_nodes_without_turns_are_asked_once() -> None:
     """Then the transactions compete, with pauses."""
 

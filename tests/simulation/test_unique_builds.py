@@ -150,6 +150,7 @@ async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
         assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_build_ends_if_only_small_steps_get_their_claims_in_time(monkeypatch):
     claim_entries = builder.claim_entries

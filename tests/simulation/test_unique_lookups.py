@@ -30,6 +30,7 @@ async def look_up_by_filter(node, value):
     return route, [each.key for each in page.records]
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_value_that_moves_during_rebuilds_has_one_holder_in_each_lookup():
     """Through each gateway, by its index and by a filter."""

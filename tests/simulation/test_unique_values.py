@@ -142,6 +142,7 @@ async def test_a_record_that_moves_between_the_reads_of_one_answer_is_in_it_once
             assert found.count == 2 if counts else sorted(it.key for it in found.records) == sorted([EARLY, LATE])
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_values_that_keep_moving_are_in_each_page_of_each_gateway():
     async with cluster() as made:
@@ -183,6 +184,7 @@ async def all_pages(node, request, user):
     return [each for each in found if each]
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_claims_give_back_whatever_the_partitions_have_missed(monkeypatch):
     """The pages are the same, for each order, test, size and user."""

@@ -223,6 +223,11 @@ def admission_ignores_a_raised_level():
     return patched(method(NodeAdmission._apply_members), make)
 
 
+@pytest.mark.ci_variants(
+    "new_operation_with_an_old_node-gateway_ignores_the_level--product",
+    "new_operation_with_an_old_node-gateway_ignores_the_level--planted",
+    "requests_with_an_old_node-owners_ignore_the_level--product",
+)
 @pytest.mark.parametrize("is_planted", [False, True], ids=["product", "planted"])
 @pytest.mark.parametrize(
     ("script", "bug", "violation"),

@@ -143,6 +143,7 @@ async def test_a_count_outlives_its_request_and_says_how_old_it_is():
         assert (await du(node, max_age_ms=1_000)).records == 201
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_count_survives_a_node_and_is_an_error_without_a_partition():
     """Counts that wait take the room of others only while somebody wants them."""

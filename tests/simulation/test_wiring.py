@@ -42,6 +42,7 @@ async def test_a_violation_fails_the_test_of_a_cluster():
         await write_to_cluster(miscounts=True)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_test_names_the_violation_that_it_causes():
     await write_to_cluster(miscounts=True, violates=DIVERGED)

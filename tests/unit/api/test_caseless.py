@@ -29,6 +29,7 @@ DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a:caseless"])])
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("among marks")
 @pytest.mark.parametrize(
     ("form", "end", "digest"),
     [

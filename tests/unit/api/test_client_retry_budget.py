@@ -13,6 +13,7 @@ from ringhold.api.client._core.retry_budget import RetryBudget
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.ci_variants("3")
 @pytest.mark.parametrize("factor", [3, 10])
 @virtual_time
 async def test_a_lasting_overload_is_reported_at_once(factor: int) -> None:

@@ -91,6 +91,7 @@ async def check_overload(clients, factor):
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("1-3")
 @pytest.mark.parametrize(("clients", "factor"), [(1, 3), (32, 3), (1, 10)])
 @virtual_time
 async def test_queries_are_answered_in_each_second_of_an_overload(clients, factor):
@@ -98,7 +99,7 @@ async def test_queries_are_answered_in_each_second_of_an_overload(clients, facto
     await check_overload(clients, factor)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_the_check_fails_without_the_window(monkeypatch):
     """Then the nodes work on shares of pages that are never completed."""
@@ -108,6 +109,7 @@ async def test_the_check_fails_without_the_window(monkeypatch):
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("0")
 @pytest.mark.parametrize("distance_s", [0, 0.3])
 @virtual_time
 async def test_a_fixed_number_of_callers_is_served_at_the_capacity(distance_s):
@@ -134,7 +136,7 @@ async def test_a_burst_may_take_most_of_the_timeout():
     assert reasons(await burst) == {"OK"}
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_callers_that_repeat_refused_calls_dont_keep_the_window_refusing():
     """The overload is over after four seconds."""

@@ -104,6 +104,7 @@ def test_unusual_json_is_read(value):
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("None")
 @pytest.mark.parametrize("beside", [None, float("nan")])
 def test_a_long_array_is_tested_in_small_steps(beside):
     """No step between two pauses decodes or compares the whole array (P8)."""

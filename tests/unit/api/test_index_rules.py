@@ -182,6 +182,9 @@ def test_what_python_writes_is_read_and_patched_without_loss(document, at, typo)
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants(
+    "Europe/Berlin-CET-1CEST,M3.5.0,M10.5.0/3", "Australia/Lord_Howe-<+1030>-10:30<+11>-11,M10.1.0,M4.1.0"
+)
 @pytest.mark.parametrize(
     ("name", "rule"),
     [

@@ -413,6 +413,7 @@ def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, beh
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("172800000")
 @pytest.mark.parametrize("ahead_ms", [2 * DAY_MS, 400 * DAY_MS, -400 * DAY_MS])
 def test_one_wrong_clock_for_all_shortens_nothing(site, ahead_ms):
     """As on one machine with a local folder. Pruning goes on when the time has truly passed."""
@@ -512,7 +513,7 @@ def test_the_archiver_gets_past_a_lost_file(site):
     assert site.restored() == site.source.values()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_requests_grow_with_series_and_not_with_points(site, monkeypatch):
     """Also if a point is missing. Damaged merged changes only cost time."""
 

@@ -9,6 +9,7 @@ from benchmarks.python_calls import count_calls, own_calls
 pytestmark = pytest.mark.long
 
 
+@pytest.mark.ci_variants("get-42", "set_32-250")
 @pytest.mark.parametrize(
     ("operation", "calls_max"), [("get", 42), ("set_1", 712), ("set_32", 250), ("page", 4_400), ("key_page", 1_900)]
 )

@@ -513,7 +513,7 @@ def test_help_is_light() -> None:
     assert ended.stdout.split()[-1] == "False"
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_closed_pipe(cluster: FakeCluster) -> None:
     """If the reader of a pipe exits, the command ends without an error message."""
     script = (

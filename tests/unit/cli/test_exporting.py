@@ -100,6 +100,7 @@ def test_streams_and_empty_exports_can_be_imported(ringhold: RunCommand, form: s
     assert ringhold("import", f"none.{form}", "-o", "plain") == CommandResult(0, b"0\n", "")
 
 
+@pytest.mark.ci_variants("jsonl")
 @pytest.mark.parametrize("form", FORMATS)
 def test_a_failed_export_keeps_the_old_file_and_is_resumed(
     ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, form: str
@@ -125,6 +126,7 @@ def test_a_failed_export_keeps_the_old_file_and_is_resumed(
     assert_has_each_record_once(ringhold, cluster, str(file))
 
 
+@pytest.mark.ci_variants("9--9")
 @pytest.mark.parametrize(("stop", "code"), [(signal.SIGINT, 130), (signal.SIGKILL, -signal.SIGKILL)])
 def test_an_interrupted_export_is_resumed(ringhold: RunCommand, cluster: FakeCluster, stop: int, code: int) -> None:
     """Until then there is no file of its name."""

@@ -319,7 +319,7 @@ def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
     assert process.returncode == 130
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.usefixtures("one_leader")
 def test_a_second_ctrl_c_stops_immediately(cluster: FakeCluster) -> None:
     """The lines whose outcome is unknown are listed."""
@@ -389,6 +389,7 @@ def test_a_table_without_key_is_not_taken_for_an_export(ringhold: RunCommand, cl
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("9")
 @pytest.mark.parametrize("stop", [signal.SIGINT, signal.SIGKILL])
 def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
     ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, stop: int

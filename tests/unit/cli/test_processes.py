@@ -68,7 +68,7 @@ async def test_exit_before_ready(tmp_path: Path) -> None:
     assert "ringhold: --engine: must be sqlite or rocksdb, not 'none'" in lines
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 async def test_local_nodes_do_not_use_the_tls_of_another_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

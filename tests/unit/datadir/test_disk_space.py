@@ -193,6 +193,7 @@ async def test_a_full_cluster_accepts_reads_and_deletes_only() -> None:
             assert await put(made.node(0), key)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_node_whose_sync_hangs_loses_its_leaderships() -> None:
     """Within two seconds. No operation fails, and the node leads again after a quiet period."""
@@ -284,6 +285,7 @@ async def fill(made: SimulatedCluster, count: int) -> int:
     return count
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
     """A large disk does not help if most replicas are on small ones.

@@ -252,6 +252,7 @@ DAMAGES: list[tuple[Callable[[Disk], None], str]] = [
 ]
 
 
+@pytest.mark.ci_variants("sqlite")
 def test_a_lost_engine_is_archived_and_rebuilt(disk: Disk) -> None:
     """The new engine records the reason and the cluster. It is complete at the next start."""
     for damage, reason in DAMAGES:

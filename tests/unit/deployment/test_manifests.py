@@ -60,6 +60,7 @@ def arguments(ordinal: int) -> list[str]:
     return list(pod_of(resource("StatefulSet"), ordinal).arguments)
 
 
+@pytest.mark.ci_variants("1.29", "1.37.0")
 @pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
 def test_manifests_are_valid(version: str) -> None:
     """Each manifest matches the schema of the Kubernetes version, without unknown fields."""

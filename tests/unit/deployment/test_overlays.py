@@ -60,6 +60,7 @@ def clusters(resources: Sequence[Resource]) -> list[list[Pod]]:
     return found
 
 
+@pytest.mark.ci_variants("base", "tls", "all")
 def test_rendered_manifests_are_valid(resources: Sequence[Resource]) -> None:
     """The rendered manifests match the Kubernetes schemas, and object names are unique."""
     for resource in resources:
@@ -68,6 +69,7 @@ def test_rendered_manifests_are_valid(resources: Sequence[Resource]) -> None:
     assert len(named) == len(set(named))
 
 
+@pytest.mark.ci_variants("base", "all", "two")
 def test_pods_find_each_other(resources: Sequence[Resource]) -> None:
     """The seeds are the advertised addresses of the cluster's own pods, and DNS resolves each address to its pod."""
     names = names_in_dns(resources, [pod for pods in clusters(resources) for pod in pods])
@@ -93,6 +95,7 @@ def test_clusters_are_separate(resources: Sequence[Resource]) -> None:
         assert found in [{pod.name for pod in pods} for pods in groups]
 
 
+@pytest.mark.ci_variants("base", "all")
 def test_pods_may_read_their_own_stateful_set(resources: Sequence[Resource]) -> None:
     """The StatefulSet that a pod requests when it is stopped is the only one that its service account may read."""
     for stateful_set, pods in zip(of_kind(resources, "StatefulSet"), clusters(resources), strict=True):

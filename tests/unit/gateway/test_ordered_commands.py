@@ -40,6 +40,7 @@ async def value_of(cluster: SmallCluster, key: bytes) -> bytes:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("b")
 @pytest.mark.parametrize("owner", ["a", "b"])
 @virtual_time
 async def test_a_batch_that_conflicts_with_itself_costs_little_more(

@@ -61,6 +61,7 @@ async def test_a_command_is_not_appended_if_its_caller_has_gone() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("b")
 @pytest.mark.parametrize("gateway", ["a", "b"])
 @virtual_time
 async def test_a_leader_refuses_commands_that_would_wait_too_long(gateway: str) -> None:
@@ -85,6 +86,7 @@ async def test_a_leader_refuses_commands_that_would_wait_too_long(gateway: str) 
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("a")
 @pytest.mark.parametrize("gateway", ["a", "b"])
 @virtual_time
 async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -242,6 +242,7 @@ async def test_answer_without_counts_is_an_error() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("False")
 @pytest.mark.parametrize("descending", [False, True])
 @virtual_time
 async def test_segments_divide_the_keys_by_their_hash(descending: bool) -> None:

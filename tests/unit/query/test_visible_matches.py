@@ -55,6 +55,7 @@ def matches_in(pages: list) -> list[kv_pb2.Match]:
     return [match for page in pages for match in page.matches]
 
 
+@pytest.mark.ci_variants("one release")
 @pytest.mark.parametrize("is_mixed", [False, True], ids=["one release", "peers ignore the prefixes"])
 @virtual_time
 async def test_hidden_entries_change_no_page(is_mixed: bool, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -173,6 +173,7 @@ def test_a_replica_without_a_vote_is_gone(tmp_path: Path) -> None:
     assert (replica.health, replica.replica_id, replica.reason) == (ReplicaHealth.GONE, 0, "its vote is missing")
 
 
+@pytest.mark.ci_variants("sqlite-4", "rocksdb-3")
 @pytest.mark.parametrize("status", [stored.REPLICA_STATUS_INSTALLING, stored.REPLICA_STATUS_GONE])
 def test_a_lost_partition_gets_a_tombstone(tmp_path: Path, engine_kind: str, status: int) -> None:
     """The tombstone has the id of the old replica. The data is kept on the disk."""
@@ -221,6 +222,7 @@ def stored_records(engine: Engine) -> Iterator[tuple[bytes, bytes]]:
         yield from engine.scan(*keyspace.kind_range(kind, GROUP), limit=1_000)
 
 
+@pytest.mark.ci_variants("sqlite")
 def test_an_interrupted_recovery_is_completed(tmp_path: Path, engine_kind: str) -> None:
     """The plan was applied to one of two folders. It is found again, and applied to the other one."""
     paths = [make_node(tmp_path / name, engine_kind, name, entries=n) for name, n in (("a", 5), ("b", 7))]

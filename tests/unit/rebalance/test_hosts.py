@@ -37,6 +37,7 @@ def voters_on_the_way(after: Topology, group: int, voters: tuple[str, ...], rng:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("0", "3", "6", "9")
 @pytest.mark.parametrize("seed", range(12))
 def test_no_host_has_two_of_three_voters(seed: int) -> None:
     """In no group, the system group included. Two of four occur only until the next step, which removes one of them."""

@@ -136,7 +136,7 @@ async def propose_with_anchor(offset_ms: int, *, accepted: bool) -> None:
         assert replicas.admission.pending_commands == 0
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_an_anchor_outside_the_dedupe_window_is_refused() -> None:
     """Nothing is appended, and the error contains the log time. Both ends of the window are exact."""
     for offset_ms, accepted in (

@@ -51,6 +51,7 @@ async def load(nodes: GroupsCluster, prefix: bytes, count: int, size: int = MIB)
             )
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_large_entries_are_deleted_when_all_members_have_them() -> None:
     """Also if they are few and nothing is written afterwards. They are removed from memory too."""
@@ -88,6 +89,7 @@ async def test_a_log_keeps_its_bounds_while_a_member_is_unreachable() -> None:
             assert rows_of(nodes["n3"].engine, group) == rows_of(nodes["n1"].engine, group)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_member_catches_up_from_the_log_within_its_bounds() -> None:
     """No snapshot is sent if the log still contains everything that the member lacks."""
@@ -138,6 +140,7 @@ async def delete_long_log(count: int, size: int) -> None:
     assert max(deleted for _, deleted in engine.deleted) <= slices.delete_bytes_max + KIB
 
 
+@pytest.mark.exhaustive
 def test_a_long_log_is_deleted_in_parts() -> None:
     """P8: when a member returns, all logs may be deleted at once. One write cycle deletes only a limited part."""
     for count, size in ((3_000, 0), (40, MIB // 10)):
@@ -156,6 +159,7 @@ async def compact(folder: Path) -> None:
     engine.close()
 
 
+@pytest.mark.ci_variants("rocksdb")
 @pytest.mark.parametrize("kind", ENGINES)
 async def test_the_disk_does_not_grow_with_overwritten_values(kind: str, tmp_path: Path) -> None:
     """Large values are written to the same key of each group many times."""

@@ -80,6 +80,7 @@ async def test_ten_minutes_at_500_sets_a_second_need_no_snapshot() -> None:
     await be_away(GroupsConfig(), seconds=600, per_s=500)
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_many_groups_take_turns_within_the_queue_of_a_session() -> None:
     """More would end each session at its beginning. The last group lacks little, and does not wait for the others."""

@@ -137,7 +137,7 @@ def test_an_invalid_document_is_refused() -> None:
             Topology.from_json(document)
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_large_topology_fits_in_the_limit() -> None:
     """It has 1,000 nodes and 4,096 partitions."""
     topology = initial_topology("large", "c1", 4_096, 3, node_records(1_000))

@@ -248,6 +248,7 @@ async def test_request_fails_early_if_all_replicas_are_lost(
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("get_newest", "find")
 @pytest.mark.parametrize("operation", OPERATIONS)
 @virtual_time
 async def test_unreachable_replica_may_be_healthy(

@@ -192,7 +192,7 @@ app.run()
 """
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_grpc_does_not_write_to_stderr() -> None:
     """Its own messages have another format and ignore the log level."""
     variables = {name: value for name, value in os.environ.items() if name != "GRPC_VERBOSITY"}

@@ -71,6 +71,7 @@ def test_signal_handlers_are_installed_first() -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("15")
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
 def test_signal_during_the_start(number: signal.Signals, tmp_path: Path) -> None:
     """A node that is reading its settings exits immediately with code 0."""
@@ -93,6 +94,7 @@ def test_node_stops_when_its_parent_ends(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("serve --config-0")
 @pytest.mark.parametrize(("command", "code"), [("serve --config", 0), ("import --key id --format csv", 128 + 15)])
 def test_process_1(command: str, code: int, tmp_path: Path) -> None:
     """In a container, SIGTERM ends a starting node and every other command."""

@@ -327,7 +327,7 @@ async def scrub_during_writes(seed: int) -> None:
         assert (await scrubbed(engine, replication)).damage_found == 0
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 5), marks=pytest.mark.exhaustive)])
 def test_concurrent_writes_are_not_reported_as_damage(seeds: range) -> None:
     """Records are written, deleted and get other index entries during a slow scrub."""
@@ -467,7 +467,7 @@ async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> 
         running.cancel()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_the_background_scrub_waits_for_snapshots() -> None:
     """It reads nothing during snapshot transfers, and then continues."""
@@ -489,7 +489,7 @@ async def test_the_background_scrub_waits_for_snapshots() -> None:
         running.cancel()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_requested_scrub_interrupts_the_background_scrub() -> None:
     """A second request is refused. The background scrub continues when the request has ended or was cancelled."""

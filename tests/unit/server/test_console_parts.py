@@ -68,7 +68,7 @@ def test_its_files_are_small_installed_and_licensed() -> None:
     )
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_a_node_starts_without_it() -> None:
     """Neither the pages nor the library of the templates are imported."""
     code = "import sys, ringhold.node.process.servers; print(*sys.modules)"

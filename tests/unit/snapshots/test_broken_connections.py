@@ -65,6 +65,7 @@ class OneCopy:
         return not self.is_sending
 
 
+@pytest.mark.ci_variants("aio-small", "nghttp2-mixed")
 @pytest.mark.parametrize("sizes", ROW_SIZES)
 @pytest.mark.parametrize("server", SERVERS)
 async def test_a_copy_goes_on_after_its_connection_has_broken_with_full_windows(server, sizes, monkeypatch):

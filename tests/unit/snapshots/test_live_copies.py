@@ -203,6 +203,7 @@ async def test_a_suspended_group_still_votes():
         await eventually(lambda: nodes["n2"].replication.replica_set.leader(1) == "n2")
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_a_target_that_hangs_holds_the_writers_only_once():
     """They go on at their full rate."""
@@ -231,6 +232,7 @@ async def test_a_copy_survives_a_broken_link_and_a_new_leader():
         assert not scene.counts.completed
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_changed_keys_keep_to_their_memory():
     """A copy whose stream stands still for too long is given up."""
@@ -244,6 +246,7 @@ async def test_changed_keys_keep_to_their_memory():
         scene.is_broken = False
 
 
+@pytest.mark.exhaustive
 @virtual_time
 async def test_an_aborted_copy_gives_its_space_back():
     """Its rows are deleted, and its reservation ends."""

@@ -65,6 +65,7 @@ def break_stream(_: SnapshotChunk) -> SnapshotChunk:
     raise SessionEnded("broken for the test")
 
 
+@pytest.mark.ci_variants("0")
 @pytest.mark.parametrize("rewrites", [0, 1])
 @virtual_time
 async def test_a_copy_ends_when_it_has_said(rewrites: int) -> None:

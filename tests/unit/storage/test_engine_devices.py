@@ -34,6 +34,7 @@ def mounted(path: Path, options: str) -> Iterator[Path]:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("1-rocksdb", "1-sqlite")
 @pytest.mark.parametrize("kind", ENGINES)
 @pytest.mark.parametrize("size_mib", [1, 2])
 def test_full_device_loses_no_synced_batches(kind: str, size_mib: int, tmp_path: Path) -> None:

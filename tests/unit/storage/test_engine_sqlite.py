@@ -142,7 +142,7 @@ def quiet(engine: SqliteEngine) -> None:
         engine._file.log._checkpoint.result()
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 async def test_wal_stays_small_with_syncs(engine: SqliteEngine, tmp_path: Path) -> None:
     """It is restarted regularly, also if views are opened for a short time."""
     longest = 0

@@ -83,6 +83,7 @@ def test_keys_that_are_longer_than_a_bound(engine):
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("1")
 @pytest.mark.parametrize("seed", range(3))
 def test_views_match_a_dict_while_their_bounds_move(tmp_path, seed):
     """With runs of tombstones and deleted ranges in many tables, which later writes and compactions change."""

@@ -90,6 +90,7 @@ async def test_small_rows_are_used_without_reading_large_values(tmp_path: Path, 
         assert cost() < 100 * KIB
 
 
+@pytest.mark.ci_variants("25-new file", "25-file of format 2")
 @BOTH_FILES
 @pytest.mark.parametrize("restarts_every", [1_000, 25])
 async def test_writes_during_the_migration(tmp_path: Path, is_old_file: bool, restarts_every: int) -> None:

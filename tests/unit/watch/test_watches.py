@@ -133,6 +133,7 @@ async def test_a_waiting_watch_gets_what_it_selects(selection: dict[str, Any], k
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("2-1048576")
 @pytest.mark.parametrize(("count", "size"), [(900, 10), (2, MIB)])
 @virtual_time
 async def test_a_watch_continues_elsewhere_after_a_failover(count: int, size: int) -> None:

@@ -98,6 +98,7 @@ async def has_begun(handlers: Handlers, count: int) -> bool:
 
 
 @pytest.mark.long
+@pytest.mark.ci_variants("nghttp2")
 async def test_storm_of_cancellations(make_server: MakeServer) -> None:
     """Thousands of calls that are cancelled at random moments leave no handler and no call behind."""
     handlers = Handlers()
