@@ -11,7 +11,7 @@ from chaos.transactions import CLIENTS, Transaction
 from ringhold import Compare, CompareNumber, Delete, Get, Increment, Set
 
 pytestmark = [
-    pytest.mark.exhaustive,
+    pytest.mark.long,
     pytest.mark.skipif(not porcupine.is_available(), reason="PORCUPINE WAS NOT RUN: the command go is missing"),
 ]
 
@@ -64,6 +64,7 @@ ANOMALIES = {
 """Each has a wrong history, and a right one that differs from it as little as possible."""
 
 
+@pytest.mark.exhaustive
 def test_porcupine_rejects_each_anomaly_and_nothing_else():
     """The model knows atomicity, isolation and real time, and that an unknown outcome has its effect at most once."""
     histories = {name: [OPENING, *wrong] for name, (wrong, _) in ANOMALIES.items()}

@@ -36,7 +36,6 @@ def test_a_rolling_restart_fails_no_call(cluster: Situations, plain: StockClient
     assert summarize(cluster.rolling_restart([plain, guided])) == {}
 
 
-@pytest.mark.exhaustive
 def test_a_join_and_a_decommission_fail_no_call(cluster: Situations, plain: StockClient, guided: StockClient) -> None:
     """Clients know the new node's address before it starts, and keep that of the removed node."""
     assert summarize(cluster.join_and_decommission([plain, guided])) == {}
