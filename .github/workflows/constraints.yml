@@ -20,7 +20,7 @@ jobs:
     permissions:
       contents: write # to push the branch
       pull-requests: write # to propose it
-      actions: write # to start CI, which a push with the workflow's own token does not
+      actions: write # to start CI and the audit, which a push with the workflow's own token does not
     steps:
       - uses: actions/checkout@v6
         with:
@@ -39,7 +39,9 @@ jobs:
           git -c user.name="$GITHUB_WORKFLOW" -c user.email= commit --message "$TITLE" constraints.txt
           gh auth setup-git
           git push --force origin "HEAD:refs/heads/$BRANCH"
-          if [ "$(gh pr list --head "$BRANCH" --json number --jq length)" = 0 ]; then
+          open=$(gh pr list --head "$BRANCH" --json number --jq length)
+          if [ "$open" = 0 ]; then
             gh pr create --head "$BRANCH" --title "$TITLE" --body "Written by make constraints."
           fi
           gh workflow run ci.yml --ref "$BRANCH"
+          gh workflow run audit.yml --ref "$BRANCH"
