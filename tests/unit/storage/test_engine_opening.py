@@ -1,5 +1,6 @@
 """Engines are opened by name, with helpful errors."""
 
+import subprocess
 import sys
 from contextlib import AsyncExitStack, closing
 from pathlib import Path
@@ -20,6 +21,18 @@ def test_unknown_engine(tmp_path: Path) -> None:
     with pytest.raises(EngineUnavailable, match="unknown engine 'leveldb': choose one of rocksdb, sqlite"):
         open_engine("leveldb", tmp_path / "engine")
     assert not (tmp_path / "engine").exists()
+
+
+@pytest.mark.long
+def test_a_node_with_sqlite_does_not_import_rocksdb(tmp_path: Path) -> None:
+    """Where rocksdict is missing, such an import would skip the tests instead of failing them."""
+    program = (
+        "import pathlib, sys, ringhold.node.cli.root, ringhold.node.process.lifetime\n"
+        "from ringhold.node.storage.opening import open_engine\n"
+        "open_engine('sqlite', pathlib.Path(sys.argv[1])).close()\n"
+        "print('rocksdict' in sys.modules)"
+    )
+    assert subprocess.check_output([sys.executable, "-P", "-c", program, tmp_path / "engine"], text=True) == "False\n"
 
 
 @pytest.mark.parametrize(
