@@ -39,6 +39,7 @@ def with_own_secrets(nodes):
     return [replace(node, environment={"RINGHOLD_CLUSTER_SECRET_FILE": ""}) for node in nodes]
 
 
+@pytest.mark.long
 @SOURCES
 @EACH_ENGINE
 def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
@@ -58,6 +59,7 @@ def test_format_1_is_served_after_its_upgrade(source, engine, tmp_path):
             assert client.set(bytes.fromhex(key), "next") > version
 
 
+@pytest.mark.long
 @SOURCES
 @EACH_ENGINE
 def test_format_2_is_served(source, engine, tmp_path):

@@ -33,6 +33,7 @@ def test_help_lists_each_target_once() -> None:
     assert sorted(name for group in groups for name in group) == sorted(described)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("target", "environment"), [("demo", "demo"), ("installed", "checks")])
 def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) -> None:
     """A new environment gets the wheel only once. An existing one gets the current code, unless Python has changed."""
@@ -49,6 +50,7 @@ def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) 
     assert "-m venv" in make(tmp_path, "--dry-run", target)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_wheel", [True, False])
 def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_path: Path) -> None:
     """The Makefile and the product agree on the newest such Python, and the other extras stay."""
@@ -64,6 +66,7 @@ def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_pat
     assert extras == ({"[rocksdb,parquet]", "[rocksdb]"} if has_wheel else {"[parquet]", ""})
 
 
+@pytest.mark.long
 def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:
     """The command line wins over a dose."""
     monkeypatch.setenv("DOSE", "small")  # as when a release runs this test
