@@ -56,16 +56,34 @@ OVERLOAD_ROWS = {
 OVERLOAD_S = 8.0
 """In a shorter load, Ringhold's clients only queue the excess, which flatters the goodput."""
 
+
+class Headline(NamedTuple):
+    """The section and the row of the page that a row of the README repeats."""
+
+    section: str
+    row: str
+    in_flight: int
+
+
+def plain_headline(name: str) -> Headline:
+    load = gateway.ROWS[name]
+    return Headline("gateway", load.title, load.in_flight)
+
+
+def client_headline(section: str, row: tuple[str, str, int]) -> Headline:
+    title, _, callers = row
+    return Headline(section, title, callers)
+
+
 HEADLINE_SYSTEMS = (*ENGINES.values(), ETCD, POSTGRESQL)
 HEADLINE_ROWS = {
-    "Get, plain gRPC": ("gateway", gateway.ROWS["get"].title),
-    "Get, Python client": ("comparison", CLIENT_ROWS["get_64"][0]),
-    "Set, plain gRPC": ("gateway", gateway.ROWS["set"].title),
-    "Set, Python client": ("comparison", CLIENT_ROWS["set_64"][0]),
-    "Index lookup of keys, plain gRPC": ("gateway", gateway.ROWS["index"].title),
-    "Query for whole records, Python client": ("lookups", lookups.ROWS["equality_16"][0]),
+    "Get, plain gRPC": plain_headline("get"),
+    "Get, Python client": client_headline("comparison", CLIENT_ROWS["get_64"]),
+    "Set with a request ID, plain gRPC": plain_headline("set"),
+    "Set, Python client": client_headline("comparison", CLIENT_ROWS["set_64"]),
+    "Index lookup of keys, plain gRPC": plain_headline("index"),
+    "Query for whole records, Python client": client_headline("lookups", lookups.ROWS["equality_16"]),
 }
-"""The README's rows, each with the section and the row of the page that it repeats."""
 
 
 def by_system(heading: str, rows: Sequence[Row], measures: Mapping[str, Measure]) -> str:
@@ -115,7 +133,8 @@ def overload_table(runs: Mapping[str, Sequence[overload.OverloadRun]]) -> str:
 def overload_faults(runs: Sequence[overload.OverloadRun]) -> str:
     """A paragraph about anything worse than refused requests, or nothing."""
     errors = sum((run.errors for run in runs), Counter())
-    faults = [f"{count:,} calls failed with `{reason}`." for reason, count in errors.items()]
+    calls = sum(run.calls for run in runs)
+    faults = [f"{count:,} of {calls:,} calls failed with `{reason}`." for reason, count in errors.items()]
     if elections := sum(run.elections for run in runs):
         faults.append(f"Leader changes: {elections}.")
     if any(run.recovery_s > overload.RECOVERY_GIVE_UP_S for run in runs):
@@ -165,15 +184,16 @@ def rates_in(section: str, title: str) -> dict[str, str]:
 
 def headline(page: str) -> str:
     """The README's table. It is copied from the page, because its rows come from stages that may run separately."""
-    lines, stamps = [], []
-    for title, (name, row) in HEADLINE_ROWS.items():
-        _, section, _ = split_at(page, name)
-        rates = rates_in(section, row)
-        lines.append([title, *(rates.get(each, "") for each in HEADLINE_SYSTEMS)])
-        stamps.append(re.search(r"Measured with Ringhold (.+) on (.+?);", section).groups())
-    releases, machines = (" and ".join(dict.fromkeys(each)) for each in zip(*stamps, strict=True))
+    lines, machines = [], []
+    for title, source in HEADLINE_ROWS.items():
+        _, section, _ = split_at(page, source.section)
+        rates = rates_in(section, source.row)
+        release, machine = re.search(r"Measured with Ringhold (.+) on (.+?);", section).groups()
+        lines.append([title, str(source.in_flight), *(rates.get(each, "") for each in HEADLINE_SYSTEMS), release])
+        machines.append(machine)
     titles = [f"Ringhold, {each}" if each in ENGINES.values() else each for each in HEADLINE_SYSTEMS]
-    return f"{table(['Per second', *titles], lines)}\n\nMeasured with Ringhold {releases} on {machines}."
+    header = ["Per second", "Calls in flight", *titles, "Release"]
+    return f"{table(header, lines)}\n\nMeasured on {' and '.join(dict.fromkeys(machines))}."
 
 
 def measure(name: str, plan: Plan, machine: Machine) -> Report:

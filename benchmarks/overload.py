@@ -113,6 +113,7 @@ class OverloadRun:
     errors: Counter[str]
     recovery_s: float
     elections: int
+    calls: int
 
     @property
     def is_on_target(self) -> bool:
@@ -239,6 +240,7 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
         errors=Counter(each.reason for each in samples if each.reason not in (OK, OVERLOADED)),
         recovery_s=recovery_s,
         elections=await sum_of_terms(admin) - terms,
+        calls=len(samples),
     )
 
 

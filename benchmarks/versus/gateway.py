@@ -1,6 +1,7 @@
 """`python -m benchmarks gateway`: a plain gRPC client that sends all calls to one of three nodes, and to etcd's leader.
 
-With `--baseline`, it also shows what a change gains. The background scrub is off, to make the ratios steadier.
+Writes have request IDs, as the guide recommends. With `--baseline`, it also shows what a change gains, but nodes up to
+0.7.0 ignore the IDs. The background scrub is off, to make the ratios steadier.
 """
 
 from collections.abc import Iterator, Sequence
@@ -32,6 +33,7 @@ class Load(NamedTuple):
     etcd_call: Call | None = None
     in_flight: int = IN_FLIGHT
     is_secured: bool = False
+    sends_ids: bool = False
 
 
 ROWS = {
@@ -43,9 +45,9 @@ ROWS = {
     "secured_kv_index": Load("`KV.GetByIndex`, declared index, user and TLS", KV_CALLS["index"], is_secured=True),
     "get_1": Load("Get, 1 caller", ENGINE_CALLS["get"], ETCD_CALLS["get"], in_flight=1),
     "index_1": Load("GetByIndex, 1 caller", ENGINE_CALLS["index"], ETCD_CALLS["index"], in_flight=1),
-    "set_1": Load("Set, 1 caller", ENGINE_CALLS["set"], ETCD_CALLS["set"], in_flight=1),
-    "set": Load("Set", ENGINE_CALLS["set"], ETCD_CALLS["set"]),
-    "kv_set": Load("`KV.Set`", KV_CALLS["set"]),
+    "set_1": Load("Set, 1 caller", ENGINE_CALLS["set"], ETCD_CALLS["set"], in_flight=1, sends_ids=True),
+    "set": Load("Set", ENGINE_CALLS["set"], ETCD_CALLS["set"], sends_ids=True),
+    "kv_set": Load("`KV.Set`", KV_CALLS["set"], sends_ids=True),
 }
 """Writes come last, because they leave background work."""
 RATES_MIN = {
@@ -107,7 +109,8 @@ def cases_of(load: Load, contestants: Sequence[Contestant], stored: int, report:
     for each in contestants:
         call = load.etcd_call if each.name == ETCD else load.call
         if call and load.is_secured == bool(each.access.token):
-            yield PlainCase(each, call, report, stored=stored, in_flight=load.in_flight)
+            sends_ids = load.sends_ids and each.name != ETCD
+            yield PlainCase(each, call, report, stored=stored, in_flight=load.in_flight, sends_ids=sends_ids)
 
 
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
