@@ -48,6 +48,12 @@ def increment_each(node, request_id):
         return {increment(channel, key, request_id + key) for key in KEYS}
 
 
+def counters(node):
+    """The stored numbers. A repeated write would hide its own loss, if its ID was lost with it."""
+    with grpc.insecure_channel(node.grpc, [("grpc.enable_http_proxy", 0)]) as channel:
+        return {int(KVStub(channel).Get(kv_pb2.GetRequest(key=key), timeout=60).value) for key in KEYS}
+
+
 class StubWriter:
     """Increments a counter in a thread, while it is entered."""
 
@@ -125,10 +131,13 @@ def roll_out(restarts, cluster, gateways, check_python_clients):
         StubWriter(channel, b"without IDs") as stub,
     ):
         gateways.wait_for_repeats(PYTHON_CLIENTS, WRITES_BETWEEN, check_python_clients)
+        stored = 1
         for _ in restarts(cluster):
             stub.wait_for_writes()
             gateways.wait_for_repeats(PYTHON_CLIENTS, WRITES_BETWEEN, check_python_clients)
+            assert counters(cluster.nodes[0]) == {stored}
             check_early_ids(cluster.nodes)
+            stored = 2
 
 
 def check_early_ids(nodes):
@@ -186,6 +195,7 @@ def test_no_write_is_lost_or_applied_twice(restarts, tmp_path):
             raise_the_level(cluster, gateways, check_python_clients)
         print("repeated writes:", dict(gateways.repeats))
         assert gateways.changed_outcomes == []
+        assert counters(cluster.nodes[0]) == {2}
         check_early_ids(cluster.nodes)
         for node in cluster.nodes:
             assert increment_each(node, b"at the new level") == {3}
@@ -198,9 +208,10 @@ def test_a_node_can_go_back(tmp_path):
     node.release = RELEASE_0_7
     with running_nodes([node]):
         assert increment_each(node, b"at an old node") == {1}
-        for release in (None, RELEASE_0_7):
+        for release, stored in ((None, 1), (RELEASE_0_7, 2)):
             assert node.terminate() == 0
             node.release = release
             node.start()
             node.wait_until_ready()
+            assert counters(node) == {stored}
             check_early_ids([node])
