@@ -93,7 +93,10 @@ class PrivateHistory(FileHistory):
 
 def open_history(path: Path | None) -> History:
     """The history in a file. If that can't be used, this is reported, and the history ends with the shell."""
-    state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # XDG Base Directory Specification
+    state = os.path.expanduser(os.environ.get("XDG_STATE_HOME") or "~/.local/state")  # XDG Base Directory Specification
+    if path is None and state.startswith("~"):
+        print_note("the history is not saved, because you have no home directory: set XDG_STATE_HOME")
+        return InMemoryHistory()
     path = path or Path(state, "ringhold", "history")
     try:
         path.parent.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)

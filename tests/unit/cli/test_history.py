@@ -36,3 +36,17 @@ def test_the_shell_works_without_the_file(tmp_path: Path, capsys: pytest.Capture
     """It says that the history is not saved."""
     open_history(tmp_path).append_string("get k")
     assert capsys.readouterr().err == f"the history is not saved in {tmp_path}: Is a directory\n"
+
+
+@pytest.mark.parametrize("variable", [None, "HOME", "XDG_STATE_HOME"])
+def test_a_user_without_a_home_gets_no_directory_named_tilde(variable, tmp_path, monkeypatch, capsys) -> None:
+    """A container can run with a user ID that has no entry in /etc/passwd. Either variable is enough for a history."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("os.getuid", lambda: 1_000_620_000)
+    for name in ("HOME", "XDG_STATE_HOME"):
+        monkeypatch.delenv(name, raising=False)
+    if variable:
+        monkeypatch.setenv(variable, str(tmp_path / "given"))
+    open_history(None).append_string("get k")
+    assert [each.name for each in tmp_path.iterdir()] == (["given"] if variable else [])
+    assert ("no home directory" in capsys.readouterr().err) == (variable is None)
