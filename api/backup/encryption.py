@@ -2,7 +2,6 @@
 
 import os
 import re
-from base64 import b64decode
 from typing import Self
 
 from cryptography.exceptions import InvalidTag
@@ -10,6 +9,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
+from .._internal.documents.base64url import decode_base64url
 from .._internal.host.files import read_plain_utf8
 from ..limits import KIB
 from .errors import InvalidBackupOptions
@@ -41,7 +41,7 @@ class BackupKey:
         if re.fullmatch(r"[0-9a-fA-F]{64}", digits):
             return cls(bytes.fromhex(digits))
         if re.fullmatch(r"[A-Za-z0-9+/_-]{43}=", digits):
-            return cls(b64decode(digits.replace("-", "+").replace("_", "/")))
+            return cls(decode_base64url(digits))
         raise InvalidBackupOptions(
             f"{path} is not a key file, which has 64 hexadecimal digits or 44 characters of Base64: {HOW_TO_MAKE}"
         )

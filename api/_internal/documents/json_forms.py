@@ -24,6 +24,7 @@ from ..indexes.index_values import (
     encode_index_value,
     split_fields,
 )
+from .base64url import decode_base64url
 
 WrittenBytes: TypeAlias = str | dict[str, str]
 """Bytes or an index value in JSON: a string, or an object with one field, whose name is a type or `base64`."""
@@ -139,7 +140,7 @@ def token_text(token: bytes) -> str:
 def parse_token(text: str, reason: str) -> bytes:
     """The inverse of `token_text`. Raises InvalidRequest with this reason."""
     try:
-        return base64.urlsafe_b64decode(text + "==")
+        return decode_base64url(text)
     except ValueError as error:
         raise InvalidRequest(reason, "the token is damaged") from error
 

@@ -7,7 +7,7 @@ holds before all transitions, and the rule after them. Catalogs and backups stor
 
 import struct
 import zoneinfo
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from bisect import bisect_left, bisect_right
 from dataclasses import dataclass
 from functools import cached_property
@@ -19,6 +19,8 @@ from typing import Self
 
 import msgspec
 from xxhash import xxh32_hexdigest
+
+from ..documents.base64url import decode_base64url
 
 DAY_S = 86_400
 EARLIEST_S = -(2**35)
@@ -44,7 +46,7 @@ class ZoneHistory:
     def decode(cls, text: str) -> Self:
         """The inverse of `encode`. Raises ValueError."""
         try:
-            packed = urlsafe_b64decode(text + "==")
+            packed = decode_base64url(text)
             rule, offsets, steps, places = msgspec.msgpack.decode(packed, type=tuple[str, list[int], list[int], bytes])
             history = cls(tuple(accumulate(steps)), tuple(offsets[place] for place in (0, *places)), rule)
         except (ValueError, IndexError, msgspec.DecodeError):

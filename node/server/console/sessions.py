@@ -5,7 +5,6 @@ it ends when the token does, and it is of no use at the API. Only sessions that 
 access rules.
 """
 
-import base64
 import hmac
 import os
 from collections.abc import Mapping
@@ -15,6 +14,7 @@ from typing import NamedTuple
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
+from ....api._internal.documents.base64url import decode_base64url
 from ....api._internal.documents.json_forms import token_text
 from ....api.errors import Reason, error_for
 from ....gossip.cluster_secrets import ClusterSecrets, prove
@@ -43,7 +43,7 @@ def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> ConsoleSess
     """The inverse of `session_cookie`. None if the cookie is too old, damaged, or made with another secret."""
     for secret in secrets.accepted if cookie else ():
         with suppress(InvalidTag, ValueError):
-            content = session_cipher(secret).decrypt(base64.urlsafe_b64decode(cookie + "=="), None)
+            content = session_cipher(secret).decrypt(decode_base64url(cookie), None)
             is_valid = now_ms < int.from_bytes(content[:TIME_BYTES])
             token = content[TIME_BYTES + NONCE_BYTES :].decode()
             return ConsoleSession(token, content[:SESSION_ID_BYTES]) if is_valid else None
