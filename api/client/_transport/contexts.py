@@ -110,8 +110,11 @@ def url_settings(url: str) -> ConnectionSettings:
 
 def contexts_file(environment: Mapping[str, str] = os.environ) -> Path:
     """`config.toml` in the user's directory for configuration, or the file that RINGHOLD_CONTEXTS_FILE names."""
-    # Unlike `Path.home`, this does not raise for a user without a home directory, as in many containers.
-    directory = Path(environment.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"))
+    try:
+        home = Path.home()
+    except RuntimeError:  # a container's user can lack a home directory; Docker gives such a user this one
+        home = Path("/")
+    directory = Path(environment.get("XDG_CONFIG_HOME") or home / ".config")
     return Path(environment.get("RINGHOLD_CONTEXTS_FILE") or directory / "ringhold" / "config.toml")
 
 

@@ -89,11 +89,14 @@ def test_a_client_without_arguments(monkeypatch: pytest.MonkeyPatch, tmp_path: P
         Client()
 
 
-def test_a_user_without_a_home_directory_has_no_contexts(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_user_without_a_home_directory_has_no_contexts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A container can run with a user ID that has neither HOME nor an entry in /etc/passwd."""
     for name in ("HOME", "XDG_CONFIG_HOME", "RINGHOLD_CONTEXTS_FILE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("os.getuid", lambda: 1_000_620_000)
+    monkeypatch.chdir(tmp_path)
+    (directory := Path("~/.config/ringhold")).mkdir(parents=True)  # below the working directory
+    (directory / "config.toml").write_text('context = "production"\n[contexts.production]\nendpoints = "a:1"')
     assert connection_settings({}, None) == ConnectionSettings()
     with pytest.raises(InvalidRequest, match=r"config\.toml"):
         connection_settings({}, "production")
