@@ -227,15 +227,9 @@ test-long: installed ## The rest of CI: the site, more seeds of the simulator, a
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 # A release runs all exhaustive tests of these files, because it promises upgrades from every earlier release.
-UPGRADE_TESTS := tests/releases/test_stopped_clusters.py tests/cluster/test_rolling_upgrade.py \
-	tests/releases/test_index_owners.py tests/releases/test_index_rules_upgrade.py tests/releases/test_own_records.py \
-	tests/releases/test_restores_at_level_2.py tests/releases/test_patterns_upgrade.py tests/releases/test_values_upgrade.py \
-	tests/cluster/test_upgrade_from_level_2.py tests/releases/test_rolling_upgrade_from_0_3.py \
-	tests/releases/test_rolling_upgrade_from_0_4.py tests/releases/test_rolling_upgrade_from_0_5.py \
-	tests/releases/test_rolling_upgrade_from_0_6.py tests/releases/test_other_clients.py \
-	tests/releases/test_clients_of_0_3.py tests/releases/test_rolling_upgrade_from_0_7.py \
-	tests/releases/test_backups_upgrade.py tests/releases/test_page_tokens.py \
-	tests/releases/test_local_directory_upgrade.py tests/releases/test_copies_between_nodes.py
+# `make upgrade-crashes` runs the one that is left out.
+UPGRADE_TESTS := tests/cluster/test_rolling_upgrade.py tests/cluster/test_upgrade_from_level_2.py \
+	$(filter-out %/test_upgrade_crashes.py,$(sort $(wildcard tests/releases/test_*.py)))
 # Hosts x nodes on each.
 LARGE_CLUSTERS := 4x3 8x3
 
