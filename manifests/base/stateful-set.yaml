@@ -12,7 +12,9 @@ spec:
   serviceName: ringhold-peers
   replicas: 3
   podManagementPolicy: Parallel # nodes wait for each other before they are ready, so an ordered start would deadlock
-  minReadySeconds: 30 # as long as DNS caches an answer, so that each answer has the address of a pod that still runs
+  # As long as DNS caches an answer, so that each answer has the address of a pod that still runs.
+  # Kubernetes before 1.34 does not wait for it.
+  minReadySeconds: 30
   updateStrategy:
     type: RollingUpdate
   persistentVolumeClaimRetentionPolicy: # if a pod is killed before all its data has moved, its volume is still needed

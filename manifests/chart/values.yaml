@@ -11,6 +11,7 @@ replicas: null
 # Nodes in each pod, one for each core. Raise `resources` with it: each needs a core and 1Gi.
 processes: 1
 # At least the DNS cache time, so that during a rollout every cached answer includes a running pod.
+# Kubernetes before 1.34 does not wait for it.
 minReadySeconds: 30
 # For pods that are scaled away: allow 1 s for every 2 MiB of all leaving volumes together, plus 30 minutes.
 # Others need up to 15 minutes, if they wait for a quorum.
