@@ -12,10 +12,16 @@ from support.stock_clients import GUIDE
 
 ROOT = Path(__file__).resolve().parents[3]
 BLOCKS = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
-ENVIRONMENT = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
-"""With `buf` and `ringhold`."""
 BASIC_ENDINGS = {"go": "./basic", "node": "basic.js", "java": "example.Basic"}
 """How the guide's block for the first example ends in each language."""
+
+
+def shell_variables() -> dict[str, str]:
+    """With `buf` and `ringhold` on the PATH.
+
+    It is no constant, because pytest imports this module before tests/conftest.py has cleaned the environment.
+    """
+    return {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
 
 
 def build(language: str, ending: str, copy: Path) -> tuple[Path, list[str]]:
@@ -27,5 +33,5 @@ def build(language: str, ending: str, copy: Path) -> tuple[Path, list[str]]:
     shutil.copy(ROOT / "examples" / "service-config-with-ids.json", copy / "examples")
     (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n") and block.endswith(f"{ending}\n")]
     *building, running = block.splitlines()
-    subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=ENVIRONMENT, check=True)
+    subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=shell_variables(), check=True)
     return copy / example, shlex.split(running)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import grpc
 import pytest
-from external.languages.building import BASIC_ENDINGS, BLOCKS, ENVIRONMENT, ROOT, build
+from external.languages.building import BASIC_ENDINGS, BLOCKS, ROOT, build, shell_variables
 from external.languages.proxy import losing_proxy, proxy_to
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, running_nodes
@@ -61,7 +61,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     with running_nodes(nodes):
         with Client(endpoints, tls=tls, timeout=60) as first:
             token = first.admin.create_user("root", roles=["admin"])
-        variables = ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints, "RINGHOLD_TLS_CA_FILE": str(authority)}
+        variables = shell_variables() | {"RINGHOLD_ENDPOINTS": endpoints, "RINGHOLD_TLS_CA_FILE": str(authority)}
         setup = INDEX_SETUP + USER_SETUP
         command = ["bash", "-ec", f'{setup}echo; echo "$RINGHOLD_TOKEN"']
         printed = subprocess.check_output(command, env=variables | {"RINGHOLD_TOKEN": token}, text=True)
@@ -75,8 +75,8 @@ def dev(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The first endpoint of `ringhold dev`, which has no TLS and no users."""
     port = free_ports(6)[0]
     command = ["ringhold", "dev", "--base-port", str(port), "--data-dir", tmp_path_factory.mktemp("dev") / "data"]
-    variables = ENVIRONMENT | {"RINGHOLD_ENDPOINTS": f"127.0.0.1:{port}"}
-    with subprocess.Popen(command, env=ENVIRONMENT) as process:
+    variables = shell_variables() | {"RINGHOLD_ENDPOINTS": f"127.0.0.1:{port}"}
+    with subprocess.Popen(command, env=shell_variables()) as process:
         try:
             subprocess.run(["bash", "-ec", f"ringhold health --wait 120\n{INDEX_SETUP}"], env=variables, check=True)
             yield variables["RINGHOLD_ENDPOINTS"]
@@ -97,7 +97,7 @@ def test_the_retry_policy_of_grpc_counts_a_lost_response_once(language: str, dev
 
     def run(endpoints: str) -> str:
         return subprocess.check_output(
-            command, cwd=folder, env=ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints}, text=True
+            command, cwd=folder, env=shell_variables() | {"RINGHOLD_ENDPOINTS": endpoints}, text=True
         )
 
     with Client(dev, timeout=60) as client:
