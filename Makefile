@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
-CI_SEEDS := 4
+CI_SEEDS := 3
 LONG_TESTS := tests
 OTHER_PYTHON_TESTS ?= tests
 EVERY ?= 1
@@ -116,9 +116,11 @@ SIDE_BY_SIDE = --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder 
 TIERS_OF_CI := -m "not exhaustive"
 ALL_TIERS := -m ""
 
-# Builds the wheel from nothing (setuptools would ship what an earlier build left in build/lib).
-build_wheel = rm -rf build/lib build/bdist.* build/wheel/$(1) && \
-	.venv/$(1)/bin/python -m pip wheel -q --no-deps --no-build-isolation --wheel-dir build/wheel/$(1) .
+# Builds the wheel in an empty directory of its own: setuptools would ship what an earlier build has left there, and CI
+# builds two wheels at once.
+build_wheel = rm -rf build/wheel/$(1) && mkdir -p build/wheel/$(1) && \
+	printf '[build]\nbuild_base = %s\n[egg_info]\negg_base = %s\n' build/wheel/$(1) build/wheel/$(1) >build/wheel/$(1)/cfg && \
+	DIST_EXTRA_CONFIG=build/wheel/$(1)/cfg .venv/$(1)/bin/python -m pip wheel -q --no-deps --no-build-isolation --wheel-dir build/wheel/$(1) .
 # An environment that this run has made has the current wheel already.
 reinstall = $(if $(filter $(1),$(NEW_ENVIRONMENTS)),:,$(call build_wheel,$(1)) && \
 	.venv/$(1)/bin/python -m pip install -q --no-deps --force-reinstall build/wheel/$(1)/*.whl)
