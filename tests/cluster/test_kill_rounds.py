@@ -1,11 +1,14 @@
-"""Repeated crashes of real nodes under load: no acknowledged write is lost (P1)."""
+"""Repeated crashes of real nodes under load: no acknowledged write is lost (P1).
+
+CI runs two such rounds in chaos/test_transaction_model.py.
+"""
 
 from pathlib import Path
 
 import pytest
 from chaos.durability import Tally, durability
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 ROUNDS = 2
 ROUNDS_LONG = 15
@@ -24,7 +27,6 @@ def test_crashes_lose_no_write(tmp_path: Path) -> None:
     assert tally.acknowledged > 0
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
 def test_many_crashes_lose_no_write(tmp_path: Path, engine: str) -> None:

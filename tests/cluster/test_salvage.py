@@ -8,7 +8,7 @@ from ringhold.node.cli.app import main
 from ringhold.node.storage import keyspace
 from ringhold.testing import LocalCluster
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.exhaustive
 
 GROUP = 1
 

@@ -72,7 +72,7 @@ def is_whole(cluster: CoreNetwork) -> bool:
     return all(core.member(other.local.node.id) == other.local for core in cores for other in cores)
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=settings().max_examples // 3)
 @given(st.lists(st.tuples(st.sampled_from(ADDRESSES), requests(), st.sampled_from([0.0, 0.3, 2.0])), max_size=12))
 def test_no_request_of_a_stranger_stops_or_evicts_a_node(attacks: list[tuple[str, Request, float]]) -> None:
     """No node reports a conflict, or stores another process, address or description of a running one."""

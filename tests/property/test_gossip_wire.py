@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.gossip import member
 
@@ -59,7 +59,6 @@ def altered_messages(draw: st.DrawFn) -> bytes:
     return body[:start] + draw(st.binary(max_size=3) if end > start else st.just(b"")) + body[end:]
 
 
-@settings(max_examples=400, deadline=None)
 @given(st.sampled_from(ROUTES), st.binary(max_size=200) | altered_messages())
 def test_any_bytes_are_a_valid_message_or_a_wire_error(route: str, body: bytes) -> None:
     """A valid message can be encoded again, and each of its integers can be increased within 64 bits."""

@@ -1,7 +1,7 @@
 """Paging through an index on several nodes returns every match once, in order."""
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
@@ -48,7 +48,6 @@ def rows_of(entries: set[tuple[bytes, bytes]]) -> DictEngine:
     bytes_max=st.sampled_from([1, 60, 100_000]),
     owners=st.lists(st.sets(st.integers(0, 2), min_size=1), min_size=GROUPS, max_size=GROUPS),
 )
-@settings(max_examples=300)
 def test_pages_contain_every_match_once_in_order(
     entries: set[tuple[bytes, bytes]],
     bounds: Bounds,

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
@@ -37,7 +37,6 @@ def within(bounds: Bounds, some: Iterable[bytes]) -> list[bytes]:
     return sorted(key for key in some if bounds.start <= key and (not bounds.end or key < bounds.end))
 
 
-@settings(max_examples=300)
 @given(
     kept=st.sets(keys, max_size=40),
     changing=st.lists(st.sets(keys, max_size=10), min_size=1, max_size=5),

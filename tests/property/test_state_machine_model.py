@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 import msgspec
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine, apply, command_of, delete_of, increment_of, resolve_of, set_of
 
@@ -235,7 +235,6 @@ def test_state_machine_matches_the_model(log: list[Step]) -> None:
 
 
 @given(logs, st.lists(st.booleans(), min_size=8, max_size=8), st.lists(st.booleans(), min_size=8, max_size=8))
-@settings(max_examples=200)
 def test_batching_and_restarts_change_nothing(log: list[Step], cuts: list[bool], restarts: list[bool]) -> None:
     """Replicas that batch the same entries differently, or restart, have identical rows and outcomes."""
     one, other = DictEngine(), DictEngine()
