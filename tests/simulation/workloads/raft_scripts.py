@@ -11,6 +11,8 @@ from ..world.scripted import GROUP, KEYS, MAY_FAIL, ScriptedCluster
 
 NEVER_S = (100.0, 100.0)
 """A sync that does not end before the crash."""
+CLOSE_NOTICED_S = 0.05
+"""After this time, a node knows that the connections of a crashed one are closed."""
 
 
 async def power_fails_before_a_follower_syncs(cluster: ScriptedCluster) -> None:
@@ -29,12 +31,18 @@ async def power_fails_before_a_follower_syncs(cluster: ScriptedCluster) -> None:
 
 
 async def leader_gives_up_with_an_entry_in_flight(cluster: ScriptedCluster) -> None:
-    """The followers have the entry, so it is committed later, after the client has got its error."""
-    leader = cluster.leader_first()[0]
-    log = leader.node.groups._replicas[GROUP].log
-    index = log.last_index + 1
+    """The followers have the entry, so it is committed later, after the client has got its error.
+
+    They are down meanwhile. Otherwise a retry that gets no reply in time would make the outcome unknown by itself.
+    """
+    leader, *followers = cluster.leader_first()
+    index = leader.node.groups._replicas[GROUP].log.last_index + 1
+    logs = [follower.node.groups._replicas[GROUP].log for follower in followers]
     setting = asyncio.ensure_future(cluster.leave_entry_uncommitted(leader))
-    await cluster.wait_until(lambda: log.last_index >= index)
+    await cluster.wait_until(lambda: all(log.durable_index >= index for log in logs))
+    for follower in followers:
+        follower.crash(0.0, silently=False)
+    await asyncio.sleep(CLOSE_NOTICED_S)
     cluster.give_up_rows(leader)
     await setting
 
