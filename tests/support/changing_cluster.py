@@ -7,12 +7,15 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from fractions import Fraction
+from math import ceil, floor
 from pathlib import Path
 from typing import Self
 
 from simulation.checkers.history import History
 
 from ringhold import Client, RingholdError, Set
+from ringhold.ring.balance import LOAD_SLACK
 
 from .history_checks import check_final_state, key_history, log_tails
 from .load import DEADLINE_S, PAUSE_S, Load, running_load
@@ -161,11 +164,13 @@ class ChangingCluster:
         assert not self._walker.errors, "\n".join(self._walker.errors[:FAILURES_SHOWN_MAX])
 
     def check_balance(self) -> None:
-        """Check that the numbers of replicas differ by at most one between the nodes."""
+        """Check the bounds of docs/internals/cluster.md. Within them, the numbers depend on the nodes' random IDs."""
         held = Counter(name for each in self._watcher.admin.topology().partitions for name in each.replicas)
         counts = [held[node.name] for node in self.nodes]
         assert held.total() == sum(counts), held
-        assert max(counts) - min(counts) <= 1, held
+        share = Fraction(held.total(), len(counts))
+        assert min(counts) >= min(floor(share), share / LOAD_SLACK), held
+        assert max(counts) <= ceil(share * LOAD_SLACK), held
 
     def describe_failures(self) -> str:
         """The failed operations, with the history of the first one's key."""
