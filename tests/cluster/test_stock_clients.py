@@ -31,7 +31,6 @@ def test_a_burst_waits(cluster: Situations) -> None:
     assert summarize(cluster.burst(StockClient("one node", PLAIN_STUBS, [cluster.nodes[0].grpc], ROUND_ROBIN))) == {}
 
 
-@pytest.mark.exhaustive
 def test_a_rolling_restart_fails_no_call(cluster: Situations, plain: StockClient, guided: StockClient) -> None:
     """A stopping node answers the calls that it has accepted, and a starting node lets calls wait."""
     assert summarize(cluster.rolling_restart([plain, guided])) == {}
