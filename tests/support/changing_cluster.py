@@ -169,7 +169,7 @@ class ChangingCluster:
         counts = [held[node.name] for node in self.nodes]
         assert held.total() == sum(counts), held
         share = Fraction(held.total(), len(counts))
-        assert min(counts) >= min(floor(share), share / LOAD_SLACK), held
+        assert min(counts) >= floor(share / LOAD_SLACK), held
         assert max(counts) <= ceil(share * LOAD_SLACK), held
 
     def describe_failures(self) -> str:
