@@ -204,7 +204,7 @@ test: installed ## Lint, types and the quick tests: about five minutes.
 	exit $$status
 
 .PHONY: ci
-ci: ## What CI runs: make test, the long tests and three versions of Python: under half an hour.
+ci: ## What CI runs: make test, the long tests and three versions of Python: about 22 minutes.
 	.ci/run
 
 .PHONY: test-busy
