@@ -1,1 +1,1 @@
-"""What Ringhold costs: run `make bench`. docs/internals/benchmarks.md has the method."""
+"""What Ringhold costs: run `make bench`. benchmarks/README.md has the method."""

@@ -62,6 +62,7 @@ PAGES = [
     *sorted((ROOT / "docs").rglob("*.md")),
     *ROOT.glob("examples/*/*.md"),
     ROOT / "tests" / "README.md",
+    ROOT / "benchmarks" / "README.md",
 ]
 
 

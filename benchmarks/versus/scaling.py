@@ -7,7 +7,7 @@ The callers grow with the nodes, as they would in production. But more callers a
 the larger clusters. So a *control* gives the smallest cluster the callers of the largest.
 
 `partitions` has no quotas. It projects a *capacity*, one divided by the CPU time that the busiest node spends on an
-operation. See docs/internals/benchmarks.md.
+operation. See benchmarks/README.md.
 """
 
 import time

@@ -3,7 +3,7 @@
 The content of a file is durable if it was written before a sync of the file began and the sync has returned. A change
 of
 names is durable if it was made before such a sync of the folder. Of all other changes, `Content` and `Names` say which
-ones remain. docs/internals/storage.md lists file systems that guarantee more.
+ones remain. tests/README.md lists file systems that guarantee more.
 """
 
 from collections.abc import Iterable, Iterator

@@ -36,7 +36,7 @@ BATCHES_AFTER = 25
 BATCHES_AFTER_CUT = 3
 ENGINE = "engine"
 INCOMPLETE_MANIFEST = re.compile(r"Corruption: .*/MANIFEST-\d+ may be corrupted")
-"""RocksDB detects this, refuses to open, and changes nothing (docs/internals/storage.md)."""
+"""RocksDB detects this, refuses to open, and changes nothing (tests/README.md)."""
 
 
 class ExpectedRows:

@@ -4,7 +4,7 @@
  * a `struct entry` and `length` bytes. A call is made and recorded under one lock, so the entries have the order of
  * their effects; syncs alone run beside it, and have an entry before and one after. What changes files in a way that is
  * not recorded (see `alarm`) gets an entry too, for the reader to refuse. Calls that failed leave no entry.
- * See docs/internals/storage.md.
+ * See tests/README.md.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

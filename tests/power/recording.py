@@ -1,6 +1,6 @@
 """Records all changes that a process makes to the files below a folder, with a preloaded library.
 
-The library (recorder.c) is compiled when needed. docs/internals/storage.md says what it records.
+The library (recorder.c) is compiled when needed. tests/README.md says what it records.
 """
 
 import os

@@ -1,6 +1,6 @@
 """Tests the engines against power loss: they keep their contract for every possible state of the remaining files.
 
-`make power` tries thousands of power cuts. docs/internals/storage.md describes the model and its limits.
+`make power` tries thousands of power cuts. tests/README.md describes the model and its limits.
 """
 
 import sqlite3

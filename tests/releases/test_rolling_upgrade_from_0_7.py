@@ -124,7 +124,7 @@ def upgrade_with_a_rollback(cluster):
 
 
 def roll_out(restarts, cluster, gateways, check_python_clients):
-    """Steps 1 and 2 of "Retries of gRPC clients". No write of the stub fails, although none is retried."""
+    """Steps 2 to 4 of "Rolling upgrade". No write of the stub fails, although none is retried."""
     assert increment_each(cluster.nodes[0], b"at an old node") == {1}
     with (
         channel_without_ids("ipv4:" + ",".join(node.grpc for node in cluster.nodes)) as channel,

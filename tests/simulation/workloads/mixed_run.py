@@ -3,7 +3,7 @@
 Most seeds begin with heavy traffic and no faults. In that phase, only a freeze may cause a request to fail, and a
 transaction must release its locks within half a second of its attempt's last step.
 
-swarm.py selects the features, and activities.py contains their clients and checks. See docs/internals/testing.md.
+swarm.py selects the features, and activities.py contains their clients and checks. See tests/README.md.
 """
 
 import asyncio

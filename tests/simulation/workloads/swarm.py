@@ -1,7 +1,7 @@
 """What a seed draws: the features that take part, the limits that shrink, and how long the faults last.
 
 Leaving features out is swarm testing (Groce et al., 2012): one that is always there can hide the faults of the others.
-Small limits let small requests take the paths of large ones, as in FoundationDB. See docs/internals/testing.md.
+Small limits let small requests take the paths of large ones, as in FoundationDB. See tests/README.md.
 """
 
 import random

@@ -1,7 +1,7 @@
 """Runs one simulation: a cluster and its clients, the phases with and without faults, and the common checks.
 
 Logs, snapshot chunks and scrub intervals are small, so that a short run reaches their limits. mixed_run.py combines the
-phases into the run of a seed. See docs/internals/testing.md.
+phases into the run of a seed. See tests/README.md.
 """
 
 import asyncio

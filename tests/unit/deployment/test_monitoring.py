@@ -15,7 +15,6 @@ from ringhold.node.server.metrics.metrics import transfer_metrics
 from ringhold.node.snapshots.installation import HoldReason
 
 RUNBOOK = "docs/operate/troubleshoot.md"
-ALERT_LIST = "docs/operate/monitor.md"
 ONLY_WITH_TLS = "ringhold_certificate_expires_in_seconds"
 
 
@@ -35,11 +34,11 @@ def test_each_alert_links_to_its_entry() -> None:
     assert [link for _, link in links if not re.search(r"#[a-z-]+$", link)] == [], "anchors have no punctuation"
 
 
-def test_the_manual_lists_each_alert() -> None:
-    """The table has the same severity and runbook as the rule."""
-    rows = re.findall(r"^\| \[(\w+)\]\((.+?)\) \| (\w+) \|", (ROOT / ALERT_LIST).read_text(), re.MULTILINE)
-    assert {name: (f"docs/operate/{link}", severity) for name, link, severity in rows} == {
-        name: (rule["annotations"]["runbook"], rule["labels"]["severity"]) for name, rule in alerts().items()
+def test_the_manual_describes_each_alert() -> None:
+    """Its condition follows its name in parentheses, and starts with the rule's severity unless that is `warning`."""
+    described = re.findall(r"`(Ringhold\w+)`\s\((?:(\w+):\s)?", (ROOT / RUNBOOK).read_text())
+    assert {name: severity or "warning" for name, severity in described} == {
+        name: rule["labels"]["severity"] for name, rule in alerts().items()
     }
 
 

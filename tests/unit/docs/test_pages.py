@@ -10,7 +10,12 @@ from support.documented_commands import command_lines, problem_of
 from ringhold import Admin, Client
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md")), ROOT / "tests" / "README.md"]
+PAGES = [
+    *sorted(ROOT.glob("*.md")),
+    *sorted((ROOT / "docs").rglob("*.md")),
+    ROOT / "tests" / "README.md",
+    ROOT / "benchmarks" / "README.md",
+]
 NO_COMMANDS = re.compile(r"`ringhold = \.`")
 """A line of setup.cfg."""
 
