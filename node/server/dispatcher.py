@@ -111,7 +111,12 @@ class Dispatcher:
         self._lifecycle = lifecycle
         self.handlers = handlers
         self.counters = CallCounters(UnreadAnswers(limits.unread_answer_bytes_max))
-        self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
+        self.admission = Admission(
+            bytes_max=limits.request_bytes_in_flight_max,
+            requests_max=limits.requests_in_flight_max,
+            clock=clock,
+            idle_s=idle_s,
+        )
         self._fair_share = FairShare(limits.requests_in_flight_max)
         self._access = access
         self._reserved_names = ReservedNames(find=self._may_have_entries, clock=clock)

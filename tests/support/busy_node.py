@@ -37,7 +37,14 @@ class Ended:
 class BusyNode:
     """Completes `capacity` requests per second. Each also waits for `commit_s`, and while `has_leader` is clear."""
 
-    def __init__(self, capacity: float, lane: str = "writes", commit_s: float = 0.0, bytes_max: int = 64 * MIB) -> None:
+    def __init__(
+        self,
+        capacity: float,
+        lane: str = "writes",
+        commit_s: float = 0.0,
+        bytes_max: int = 64 * MIB,
+        requests_max: int = 4_096,
+    ) -> None:
         self.has_leader = asyncio.Event()
         self.has_leader.set()
         self.attempts = 0
@@ -45,7 +52,9 @@ class BusyNode:
         self._commit_s = commit_s
         self._work_s = 0.0
         self._busy_until = 0.0
-        self.admission = Admission(bytes_max=bytes_max, clock=LoopClock(), idle_s=self._idle_s)
+        self.admission = Admission(
+            bytes_max=bytes_max, requests_max=requests_max, clock=LoopClock(), idle_s=self._idle_s
+        )
         self.lane = self.admission.lanes[lane]
 
     def _idle_s(self) -> float:
@@ -74,9 +83,9 @@ class BusyNode:
         except TimeoutError as error:
             raise error_for("NO_ANSWER", "no answer came in time") from error
 
-    async def set_through(self, core: ClientCore, size: int = 0) -> None:
+    async def set_through(self, core: ClientCore, size: int = 0, timeout_s: float | None = None) -> None:
         """A Set with all attempts that the client makes. Raises its error."""
-        await self._run(core.mutate(Set(b"k", b"v")), size)
+        await self._run(core.mutate(Set(b"k", b"v"), timeout_s), size)
 
     async def get_through(self, core: ClientCore) -> None:
         """A Get, which passes no admission."""

@@ -4,6 +4,10 @@ A node that starts every request makes all of them slow, until none meets its de
 lane, which runs only as many as the node completes quickly. The others wait unparsed, or are refused at once if they
 would wait for too long.
 
+A request with a long timeout is *patient*. It may wait however long the queue is, so that a burst of them is served
+instead of refused (`PatientRequests`). A caller's patient requests have their own queue, and its others do not wait
+behind them.
+
 A request is priced by its own size, because its work is unknown. That suffices where a page bounds the work. A lookup
 that returns all its matches at once has no such bound, so it moves to the lane of large lookups when it turns out to
 have many (`LaneChange`). A few of those run at a time and finish, and small lookups do not wait behind the rest.
@@ -15,7 +19,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
 from math import inf, sqrt
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 
@@ -24,6 +28,7 @@ from ....api.limits import KIB
 from ...runtime.clock import Clock
 from ..access.caller import Caller
 from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
+from .patient_requests import PATIENT_TIMEOUT_S, PatientRequests
 
 BYTES_PER_COST = 256
 """A request costs 1, and 1 more for this many bytes, which take about as long as a request without any."""
@@ -77,9 +82,14 @@ class RequestBytes:
     used: int = 0
 
 
+class QueueKey(NamedTuple):
+    caller: str
+    is_patient: bool
+
+
 @dataclass(slots=True)
 class CallerQueue:
-    """One caller's waiting requests in a lane. `next_turn` is the virtual start time of its next request."""
+    """The waiting requests with one `QueueKey` in a lane. `next_turn` is the virtual start time of the next one."""
 
     next_turn: int
     cost: int = 0
@@ -91,7 +101,7 @@ class CallerQueue:
 class WaitingRequest:
     """A queued request. `turn_has_come` resolves when it may run, and raises Overloaded if it is refused."""
 
-    caller: str
+    key: QueueKey
     size: int
     timeout_s: float
     expires_at: float
@@ -119,7 +129,15 @@ class Lane:
     until it has been calm for CALM_INTERVALS. `refusals` is how often the client was refused before.
     """
 
-    def __init__(self, *, name: str, request_bytes: RequestBytes, clock: Clock, idle_s: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        *,
+        name: str,
+        request_bytes: RequestBytes,
+        patient_requests: PatientRequests,
+        clock: Clock,
+        idle_s: Callable[[], float],
+    ) -> None:
         self.name = name
         self.concurrency = ConcurrencyLimit(*LIMITS_BY_LANE[name])
         self.running_cost = 0
@@ -129,10 +147,12 @@ class Lane:
         self.refused = dict.fromkeys(("wait", "bytes", "deadline"), 0)
         self._bytes = request_bytes
         self._large_bytes_max = request_bytes.limit * LARGE_SHARE_MAX
+        self._patient_requests = patient_requests
         self._clock = clock
         self._idle_s = idle_s
         self._waiting_cost = 0
-        self._callers: dict[str, CallerQueue] = {}
+        self._patient_count = 0
+        self._queues: dict[QueueKey, CallerQueue] = {}
         self._turns: list[tuple[int, int, WaitingRequest]] = []
         """A heap. It may have requests that no longer wait."""
         self._turn = 0
@@ -156,10 +176,11 @@ class Lane:
         """Return when the request runs. Raises Overloaded, and almost always at once."""
         self._was_full = True
         self._longest_timeout_s = max(self._longest_timeout_s, timeout_s)
-        queue, now = self._callers.get(caller) or CallerQueue(self._turn), self._clock.now()
-        self._check_wait(size, queue, self._wait_s_max(timeout_s, refusals))
+        key, now = self._key_of(caller, timeout_s), self._clock.now()
+        queue = self._queues.get(key) or CallerQueue(self._turn)
+        self._check_wait(size, key, queue, self._wait_s_max(timeout_s, refusals))
         future = asyncio.get_running_loop().create_future()
-        request = WaitingRequest(caller, size, timeout_s, now + WAITED_SHARE_MAX * timeout_s, future)
+        request = WaitingRequest(key, size, timeout_s, now + WAITED_SHARE_MAX * timeout_s, future)
         self._add(request, queue)
         try:
             await future
@@ -177,9 +198,10 @@ class Lane:
 
         Its size is unknown. So a caller for which a tiny write waits is not refused, while another such write may wait.
         """
-        queue = self._callers.get(caller)
-        if queue is not None and not (queue.tiny_count and self._has_room_for_tiny()):
-            self._check_delay(1, queue, self._wait_s_max(timeout_s, refusals))
+        key = self._key_of(caller, timeout_s)
+        queue = self._queues.get(key)
+        if queue is not None and not (queue.tiny_count and self._has_room_for_tiny(key)):
+            self._check_delay(1, key, queue, self._wait_s_max(timeout_s, refusals))
 
     def finish(self, size: int, started_at: float) -> None:
         cost = 1 + size // BYTES_PER_COST
@@ -189,42 +211,52 @@ class Lane:
             self.concurrency.record(cost, self._clock.now() - started_at)
             self._start_next()
 
+    def _key_of(self, caller: str, timeout_s: float) -> QueueKey:
+        # A large lookup holds more memory than its size while it waits, so LARGE_LOOKUPS_WAITING limits it instead.
+        return QueueKey(caller, is_patient=timeout_s > PATIENT_TIMEOUT_S and self.name != "large_lookups")
+
     def _wait_s_max(self, timeout_s: float, refusals: int) -> float:
         wait_s = allowed_wait_s(timeout_s, refusals)
         if self._tolerates_burst and self.running_cost + self._waiting_cost < BURST_QUERIES:
             return max(wait_s, min(BURST_WAIT_S_MAX, WAITED_SHARE_MAX * timeout_s))
         return wait_s
 
-    def _check_wait(self, size: int, queue: CallerQueue, wait_s_max: float) -> None:
+    def _check_wait(self, size: int, key: QueueKey, queue: CallerQueue, wait_s_max: float) -> None:
         """Raises Overloaded if a request may not wait."""
         if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
-            raise self._refusal("bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
+            raise self._refusal(key, "bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
         if self.name == "large_lookups" and len(self.waiting) < LARGE_LOOKUPS_WAITING:
             return
-        if size > TINY_BYTES_MAX or not self._has_room_for_tiny():
-            self._check_delay(1 + size // BYTES_PER_COST, queue, wait_s_max)
+        if size > TINY_BYTES_MAX or not self._has_room_for_tiny(key):
+            self._check_delay(1 + size // BYTES_PER_COST, key, queue, wait_s_max)
 
-    def _has_room_for_tiny(self) -> bool:
-        return self.name == "writes" and len(self.waiting) < TINY_WRITES_WAITING
+    def _has_room_for_tiny(self, key: QueueKey) -> bool:
+        """A burst of patient requests does not take the room of the others."""
+        waiting = len(self.waiting) if key.is_patient else len(self.waiting) - self._patient_count
+        return self.name == "writes" and waiting < TINY_WRITES_WAITING
 
-    def _check_delay(self, cost: int, queue: CallerQueue, wait_s_max: float) -> None:
-        """Raise Overloaded if the expected wait is too long. It assumes that all callers get equal turns."""
-        others = len(self._callers) - bool(queue.cost)
-        # Before this request come its caller's queue, and at most as much, with `cost`, from each other caller.
+    def _check_delay(self, cost: int, key: QueueKey, queue: CallerQueue, wait_s_max: float) -> None:
+        """Raise Overloaded if the expected wait is too long. It assumes that all queues get equal turns."""
+        if key.is_patient and self._patient_requests.has_room_for(key.caller):
+            return
+        others = len(self._queues) - bool(queue.cost)
+        # Before this request come its own queue, and at most as much, with `cost`, from each other queue.
         wait_s = self.concurrency.drain_s(min(self._waiting_cost, queue.cost + others * (queue.cost + cost)))
         if wait_s > wait_s_max:
-            raise self._refusal("wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
+            raise self._refusal(key, "wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
 
     def _add(self, request: WaitingRequest, queue: CallerQueue) -> None:
         turn, cost = max(self._turn, queue.next_turn), 1 + request.size // BYTES_PER_COST
         heapq.heappush(self._turns, (turn, next(self._arrivals), request))
-        self._callers[request.caller] = queue
+        self._queues[request.key] = queue
         self.waiting[request] = None
         queue.next_turn = turn + cost
         queue.cost += cost
         queue.size += request.size
         queue.tiny_count += request.size <= TINY_BYTES_MAX
         self._waiting_cost += cost
+        self._patient_count += request.key.is_patient
+        self._patient_requests.waiting += request.key.is_patient
         self._bytes.used += request.size
         if not self._is_measuring:
             self._is_measuring = True
@@ -232,15 +264,17 @@ class Lane:
         self._start_next()
 
     def _remove(self, request: WaitingRequest) -> None:
-        queue, cost = self._callers[request.caller], 1 + request.size // BYTES_PER_COST
+        queue, cost = self._queues[request.key], 1 + request.size // BYTES_PER_COST
         del self.waiting[request]
         queue.cost -= cost
         queue.size -= request.size
         queue.tiny_count -= request.size <= TINY_BYTES_MAX
         self._waiting_cost -= cost
+        self._patient_count -= request.key.is_patient
+        self._patient_requests.waiting -= request.key.is_patient
         self._bytes.used -= request.size
         if not queue.cost:
-            del self._callers[request.caller]
+            del self._queues[request.key]
 
     def _start_next(self) -> None:
         while self._turns and self.running_cost < self.concurrency.limit:
@@ -258,7 +292,7 @@ class Lane:
     def _expire(self, request: WaitingRequest) -> None:
         self._remove(request)
         reason = "the request has waited for half of its timeout"
-        request.turn_has_come.set_exception(self._refusal("deadline", reason, RETRY_AFTER_S_MAX))
+        request.turn_has_come.set_exception(self._refusal(request.key, "deadline", reason, RETRY_AFTER_S_MAX))
 
     def _measure_interval(self) -> None:
         asyncio.get_running_loop().call_later(INTERVAL_S, self._end_interval, self._clock.now(), self._idle_s())
@@ -293,8 +327,10 @@ class Lane:
             return inf
         return max([self._longest_timeout_s, *(each.timeout_s for each in self.waiting)]) or inf
 
-    def _refusal(self, cause: str, reason: str, retry_after_s: float) -> Overloaded:
+    def _refusal(self, key: QueueKey, cause: str, reason: str, retry_after_s: float) -> Overloaded:
         self.refused[cause] += 1
+        if key.is_patient:
+            self._patient_requests.record_refusal(key.caller)
         self._tolerates_burst = False
         retry_after_ms = int(1000 * min(RETRY_AFTER_S_MAX, max(RETRY_AFTER_S_MIN, retry_after_s)))
         return Overloaded(
@@ -326,10 +362,14 @@ class LaneChange(Struct, kw_only=True):
 
 
 class Admission:
-    """The lanes of a node, which share `bytes_max`."""
+    """The lanes of a node, which share `bytes_max` and the room for patient requests."""
 
-    def __init__(self, *, bytes_max: int, clock: Clock, idle_s: Callable[[], float]) -> None:
+    def __init__(self, *, bytes_max: int, requests_max: int, clock: Clock, idle_s: Callable[[], float]) -> None:
         self.bytes = RequestBytes(bytes_max)
+        patient_requests = PatientRequests(requests_max=requests_max, clock=clock)
         self.lanes = {
-            name: Lane(name=name, request_bytes=self.bytes, clock=clock, idle_s=idle_s) for name in LIMITS_BY_LANE
+            name: Lane(
+                name=name, request_bytes=self.bytes, patient_requests=patient_requests, clock=clock, idle_s=idle_s
+            )
+            for name in LIMITS_BY_LANE
         }

@@ -15,6 +15,7 @@ from support.virtual_time import end_tasks
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server.admission import admission
 from ringhold.node.server.admission.admission import TINY_BYTES_MAX, Lane
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
@@ -85,6 +86,7 @@ async def test_grpc_refuses_before_it_receives(front: Front, monkeypatch: pytest
     async with node_behind(front, Limits(streams_per_connection_max=8), served) as (calls, channel):
         lane = calls.admission.lanes["writes"]
         stop_lane(lane, monkeypatch)
+        monkeypatch.setattr(admission, "PATIENT_TIMEOUT_S", TIMEOUT_S + 1)  # or the calls would wait as a burst
         tiny = start_call(channel, method, b"tiny")
         await until(lambda: len(lane.waiting) == 1)
         waiting = [start_call(channel, method, large)]
