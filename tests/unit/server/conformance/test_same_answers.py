@@ -20,6 +20,7 @@ from support.raw_calls import RawCall, RawCaller
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.process.servers import make_grpc_server
+from ringhold.node.server.grpc import request_end
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.methods import KV, METHODS
@@ -179,8 +180,9 @@ async def answers_of(port, calls, tls=None):
         pytest.param(range(6, 206), id="200 seeds", marks=pytest.mark.exhaustive),
     ],
 )
-async def test_random_calls_get_the_same_answers(seeds, uses_tls, tmp_path):
+async def test_random_calls_get_the_same_answers(seeds, uses_tls, tmp_path, monkeypatch):
     """The calls of a seed share a connection, so none may disturb a later one."""
+    monkeypatch.setattr(request_end, "REQUEST_END_WAIT_S", 0.02)  # some calls end only after their status
     server_tls = client_tls = None
     if uses_tls:
         server_tls = tls_of(certificates(tmp_path, "n-1"), "n-1", client_auth=False)

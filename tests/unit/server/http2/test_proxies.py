@@ -21,6 +21,7 @@ from support.http2 import (
 from support.raw_http2 import frame
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.server.grpc import request_end
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.http2.config import Http2Config
 from ringhold.node.server.http2.server import Http2Server
@@ -129,6 +130,7 @@ async def test_any_content_type_is_served_unless_a_web_page_sends_it(changed, st
 )
 async def test_the_reset_after_an_early_answer_is_in_the_same_write(changed, data, monkeypatch):
     """By a later write, nginx may have given the connection to another client's call."""
+    monkeypatch.setattr(request_end, "REQUEST_END_WAIT_S", 0.02)
     async with connected() as (client, connection):
         writes, write = [], connection._transport.write
         monkeypatch.setattr(connection._transport, "write", lambda data: (writes.append(data), write(data)))
