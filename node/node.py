@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
+from ..api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ..api.errors import Reason, Unavailable
 from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
 from ..api.proto.ringhold.storage.v1.records_pb2 import Catalog
@@ -159,6 +160,8 @@ class RunningNode:
         self._has_finished_requests = False
         self._reported_reason: str | None = None
         """The `reason_not_ready` at the last `_report_readiness`; None before the first."""
+        self._was_open = False
+        """The `is_open` at the last `_report_openness`."""
         self.startup_ended = asyncio.Event()
         """Set when this node is ready for the first time, or stops before that."""
         self._planned_copies = 0
@@ -462,6 +465,24 @@ class RunningNode:
         topology = self.topology_store.current
         return NO_ACCESS_RULES if topology is None else topology.access
 
+    @property
+    def is_open(self) -> bool:
+        """Whether this node serves other machines without a token or a certificate.
+
+        This is the only definition of an open node. The log, the status and the console all report it. A node that
+        belongs to no cluster yet serves nobody, and may be about to join one that has users.
+        """
+        topology = self.topology_store.current
+        return topology is not None and not topology.access.users and self._parts.security().is_open_without_users
+
+    def _report_openness(self) -> None:
+        """Log a change of `is_open`."""
+        was_open, self._was_open = self._was_open, self.is_open
+        if self.is_open and not was_open:
+            self._parts.warn("node_open", reason=f"{open_nodes_text([self.settings.node.name])}. {CLOSING_ADVICE}")
+        elif was_open and not self.is_open:
+            self._log("node_closed")
+
     def check_ready(self) -> None:
         """Raises Unavailable if this node does not accept requests."""
         if self.is_draining:
@@ -489,6 +510,7 @@ class RunningNode:
             led.voters_behind.update(self._catching_up.voters_behind(led.group))
         if self.is_ready:
             described.has_outdated_rules = not self.topology_contact.are_rules_current()
+        described.is_open = self.is_open
         described.clock_skew_s = self._clock_skew.skew_s()
         described.stop_phase = self.stop_guard.phase()
         described.copies.extend(self.snapshots.installer.copies())
@@ -693,6 +715,7 @@ class RunningNode:
             self.begin_drain()  # the other nodes will refuse its connections, so requests would only fail
         self._connect_to_members()
         self._warn_of_fewer_copies(topology)
+        self._report_openness()
 
     def _warn_of_fewer_copies(self, topology: Topology) -> None:
         """Warn if partitions now get fewer replicas, because an orchestrator scales down without a confirmation."""

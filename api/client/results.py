@@ -355,6 +355,8 @@ class NodeStatus:
     * `outcomes`, `transactions`: None if this node or the responding node is too old to report them.
     * `entries_behind`: the committed log entries that the node's voting replicas are known to lack, ignoring ordinary
       lag of a few seconds. It is None if this node or the responding node is too old to report lag.
+    * `is_open`: whether the node serves other machines without a token or a certificate, with or without TLS. It is
+      None if this node or the responding node is too old to report it.
     """
 
     node: Node
@@ -377,6 +379,7 @@ class NodeStatus:
     outcomes: OutcomeTables | None = None
     transactions: WaitingTransactions | None = None
     entries_behind: int | None = None
+    is_open: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)

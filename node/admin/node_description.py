@@ -41,10 +41,12 @@ class ConnectionSecurity:
     """How the connections of the node are protected.
 
     `certificate_expires_in_s` is None without TLS. `is_insecure` is true if other machines can connect without TLS.
+    `is_open_without_users` is true if they need neither a token nor a certificate while there is no user.
     """
 
     certificate_expires_in_s: float | None = None
     is_insecure: bool = False
+    is_open_without_users: bool = False
 
 
 def describe_node(

@@ -219,10 +219,19 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
             described.certificate_expires_in_s if described.HasField("certificate_expires_in_s") else None
         ),
         insecure=described.insecure,
+        is_open=is_open(described, topology),
         outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
         transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,
         entries_behind=report.entries_behind[node.id] if is_lag_known else None,
     )
+
+
+def is_open(described: DescribeReply, topology: Topology) -> bool | None:
+    """Whether a node is open. An earlier release does not say, but is closed if it knows of users. None if unknown."""
+    if described.HasField("is_open"):
+        return described.is_open
+    knows_users = topology.access.users and described.topology_epoch == topology.epoch
+    return False if knows_users else None
 
 
 def encode_outcome_tables(described: DescribeReply) -> cluster_pb2.OutcomeTables:

@@ -116,7 +116,9 @@ def make_node(
         report_ready=health.set_ready,
         run_in_thread=run_in_thread,
         security=lambda: ConnectionSecurity(
-            certificate_expires_in_s=checks.tls.expires_in_s if checks.tls else None, is_insecure=config.is_exposed
+            certificate_expires_in_s=checks.tls.expires_in_s if checks.tls else None,
+            is_insecure=config.is_exposed,
+            is_open_without_users=config.is_open_without_users,
         ),
     )
     return RunningNode(settings, parts)

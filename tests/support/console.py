@@ -27,6 +27,7 @@ def console_context(dispatcher: Dispatcher, cluster_id: str, *, needs_certificat
         cluster_name="c",
         node_name="a",
         needs_certificate=needs_certificate,
+        is_node_open=lambda: False,
     )
 
 

@@ -9,6 +9,7 @@ from time import gmtime, strftime, time
 from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
+from ..._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from .. import deprecated
 from ..errors import runnable
 from ..index_values import index_value_text
@@ -92,7 +93,8 @@ def status_table(
         factor += f", currently {current}"
     title = f"cluster {status.cluster_name}  id {status.cluster_id}  epoch {status.epoch}{factor}"
     parts = map(frame, [*move_parts(status), *copy_parts(status.copies), nodes_table(status, wide)])
-    return stacked(styled(title, "bold"), *problem_lines(status), *parts, *version_lines(status), *notes(status))
+    footer = [*version_lines(status), *notes(status), *open_lines(status)]
+    return stacked(styled(title, "bold"), *problem_lines(status), *parts, *footer)
 
 
 def nodes_table(status: "ClusterStatus", wide: bool) -> "RenderableType":
@@ -211,6 +213,18 @@ def security_lines(status: "ClusterStatus") -> "Iterator[Text]":
     insecure = [each.node.name for each in status.nodes if each.insecure]
     if insecure:
         yield styled(f"without TLS, and open to other machines: {', '.join(insecure)}", "yellow")
+
+
+def open_names(status: "ClusterStatus") -> list[str]:
+    """The names of the nodes that are known to be open."""
+    return sorted((each.node.name for each in status.nodes if each.is_open), key=natural_order)
+
+
+def open_lines(status: "ClusterStatus") -> "Iterator[Text]":
+    """The nodes that serve other machines without a token or a certificate, and how to close them."""
+    if names := open_names(status):
+        yield styled(open_nodes_text(names), "bold yellow")
+        yield styled(CLOSING_ADVICE, "yellow")
 
 
 def health_lines(status: "ClusterStatus") -> "Iterator[Text]":

@@ -4,14 +4,17 @@ import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 
 from ....api._internal.indexes.time_zones import changed_zones
+from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
+from ....api.cli.views.cluster import open_names
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
+from ...admin.cluster_health import listed
 from ...admin.health_advice import HEALTH_ADVICE
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 
@@ -52,6 +55,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
+    yield from check_access(status)
     yield from check_clocks(status)
     yield from check_healing(status)
     yield from of_partitions
@@ -97,6 +101,21 @@ def check_health(status: ClusterStatus) -> Iterator[Finding]:
     for problem in problems:
         advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
         yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
+
+
+def check_access(status: ClusterStatus) -> Iterator[Finding]:
+    """Report open nodes. That is no warning, because a mere upgrade must not change the exit code."""
+    if names := open_names(status):
+        yield Finding("ok", "access", open_nodes_text(names), CLOSING_ADVICE)
+    if unknown := sorted(each.node.name for each in status.nodes if may_be_open(each)):
+        message = f"earlier releases do not report whether clients need a token, so it is unknown for {listed(unknown)}"
+        yield Finding("ok", "access", message, "Check that `ringhold user list` shows a user.")
+
+
+def may_be_open(status: NodeStatus) -> bool:
+    """Whether a node is too old to report if it is open, and other machines may be able to connect to it."""
+    has_tls = status.certificate_expires_in_s is not None
+    return status.reachable and status.is_open is None and (status.insecure or has_tls)
 
 
 def check_clocks(status: ClusterStatus) -> Iterator[Finding]:

@@ -14,7 +14,7 @@ from ....api.cli.errors import runnable
 from ....api.cli.output import OutputFormat, OutputView, count_text, show, stacked, styled, tab_separated
 
 EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}
-STYLES = {"ok": "green", "warning": "yellow", "failure": "bold red"}
+STYLES = {"ok": "green", "note": "yellow", "warning": "yellow", "failure": "bold red"}
 
 SYNC_S_WARNING = 0.01
 """A slower sync gets a warning, because each write waits for one sync, and often for the one before."""
@@ -40,6 +40,11 @@ class Finding(NamedTuple):
     message: str
     advice: str = ""
     node: str = ""
+
+    @property
+    def label(self) -> str:
+        """The level as the table shows it. A note needs attention, but does not affect the exit code."""
+        return "note" if self.level == "ok" and self.advice else self.level
 
 
 def judge_sync(sync_s: float) -> Finding:
@@ -106,8 +111,11 @@ def findings_table(findings: Sequence[Finding]) -> Iterator[RenderableType]:
         table.add_column(overflow="fold")
     for each in findings:
         message = f"{each.node}: {each.message}" if each.node else each.message
-        table.add_row(styled(each.level, STYLES[each.level]), styled(each.check), styled(message))
+        table.add_row(styled(each.label, STYLES[each.label]), styled(each.check), styled(message))
         if each.advice:
             table.add_row("", "", styled(runnable(each.advice), "bold"))
-    levels = Counter(each.level for each in findings)
-    yield from (table, "", f"{count_text(levels['failure'], 'failure')}, {count_text(levels['warning'], 'warning')}")
+    labels = Counter(each.label for each in findings)
+    summary = f"{count_text(labels['failure'], 'failure')}, {count_text(labels['warning'], 'warning')}"
+    if labels["note"]:
+        summary += f", {count_text(labels['note'], 'note')}"
+    yield from (table, "", summary)

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from .... import __version__
 from ....api._internal.host import system
+from ....api._internal.open_nodes import CLOSING_ADVICE
 from ....api._internal.wire.addresses import parse_address
 from ....api.cli.errors import CommandFailed
 from ....api.cli.output import size_text
@@ -50,7 +51,7 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
         yield Finding("failure", "settings", str(error), "Correct it, and run the other checks again.")
         return
     yield Finding("ok", "settings", "they are valid")
-    for check in (check_versions, check_processes, check_seeds, check_directory, check_certificate):
+    for check in (check_versions, check_processes, check_seeds, check_directory, check_certificate, check_access):
         yield from check(config)
     yield judge_descriptors(0, without_reserve(system.descriptors_max()))
 
@@ -174,3 +175,10 @@ def check_certificate(config: NodeConfig) -> Iterator[Finding]:
     for host in dict.fromkeys(parse_address(each)[0] for each in (config.grpc_address, config.http_address)):
         if tls is not None and not is_valid_for(tls.credentials, host):
             yield Finding("warning", "certificate", f"clients that connect to {host} reject it", advice)
+
+
+def check_access(config: NodeConfig) -> Iterator[Finding]:
+    """Report settings that leave a node open. That is no warning, because its cluster may have users."""
+    if config.is_open_without_users and config.first_users_dir is None:
+        message = "while the cluster has no users, anyone who can connect to this node can read and change all data"
+        yield Finding("ok", "access", message, f"{CLOSING_ADVICE} Until then, --require-users refuses other machines.")

@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from ....api._internal.indexes.index_definitions import PREFIX_BYTES_MAX
+from ....api._internal.open_nodes import FIRST_USER_COMMAND
 from ....api._internal.wire.addresses import is_ip, is_loopback
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
@@ -38,10 +39,7 @@ AUDITED_ITEMS_MAX = 16
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
 
-FIRST_USER_ADVICE = (
-    "There, run `ringhold user create root --role admin --endpoints ADDRESS`, with the gRPC address that the node "
-    "listens on, and with --tls-ca-file if it uses TLS"
-)
+FIRST_USER_ADVICE = f"There, run {FIRST_USER_COMMAND}"
 FIRST_USER_IS_LOCAL = f"the first user must be created on the machine of a node. {FIRST_USER_ADVICE}"
 NO_USERS = f"this cluster has no users yet, so a node serves only its own machine. {FIRST_USER_ADVICE}"
 

@@ -22,3 +22,5 @@ class ConsoleContext:
     node_name: str
     needs_certificate: bool
     """Whether each browser must show a client certificate."""
+    is_node_open: Callable[[], bool]
+    """Whether this node serves other machines without a token or a certificate."""

@@ -11,6 +11,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ....api._internal.escaping import escaped
 from ....api._internal.indexes.time_zones import abbreviated
+from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
 from ....api.cli.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
@@ -75,6 +76,7 @@ FILTERS: Final = {
     "limits": access.limits_text,
     "liveness": cluster.liveness_text,
     "moves": changes.moves_text,
+    "open_nodes": open_nodes_text,
     "pieces": pieces,
     "rate": lambda rate: f"{rate:,.{int(0 < rate < 10)}f}",
     "safe_line": escaped,
@@ -100,6 +102,7 @@ class Templates:
         )
         environment.filters.update(FILTERS)
         environment.globals["link"] = link
+        environment.globals["closing_advice"] = CLOSING_ADVICE
         for name in environment.list_templates():
             environment.get_template(name)
 

@@ -55,6 +55,8 @@ class Visit:
         self.fields: Mapping[str, str] = {}
         self.error: RingholdError | None = None
         self.is_identified = False
+        self.open_nodes = [context.node_name] if context.is_node_open() else []
+        """The open nodes that the page warns of. A page that has the status of the cluster names all of them."""
         # Browsers send a cookie to all ports of its host, where other clusters may listen.
         self.cookie_name = f"ringhold-{context.cluster_id()[:8]}"
         self.cookie = request.cookies.get(self.cookie_name, "")

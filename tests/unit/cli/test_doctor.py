@@ -10,7 +10,7 @@ from support.node_certificates import CLUSTER, certificates
 from support.ports import free_ports
 
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
-from ringhold.node.cli.doctor.cluster import check_clocks, check_health, check_links, judge_engine
+from ringhold.node.cli.doctor.cluster import check_access, check_clocks, check_health, check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.datadir.directory import DataDirectory
 
@@ -129,3 +129,30 @@ def test_a_clock_skew_is_named_and_leaves_the_exit_code() -> None:
     health, clocks = *check_health(status), *check_clocks(status)
     assert (health.level, clocks.level, clocks.message) == ("ok", "ok", "a is ahead")
     assert "NTP" in clocks.advice
+
+
+@pytest.mark.parametrize(
+    ("reported", "messages"),
+    [
+        ({"is_open": True, "certificate_expires_in_s": 1.0}, ["anyone who can connect to a "]),
+        ({"is_open": False, "insecure": True}, []),
+        ({"insecure": True}, ["unknown for a"]),
+        ({"certificate_expires_in_s": 1.0}, ["unknown for a"]),
+        ({}, []),
+    ],
+    ids=["open", "closed", "earlier release", "earlier release with TLS", "earlier release on loopback"],
+)
+def test_open_nodes_are_named_and_leave_the_exit_code(reported: dict, messages: list[str]) -> None:
+    node = Node("a", "a", "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")
+    status = ClusterStatus("c", "id", 1, (NodeStatus(node, True, 0, 0, 0, 0, "", "", 0, **reported),), ())
+    for finding, message in zip(check_access(status), messages, strict=True):
+        assert (finding.level, finding.label) == ("ok", "note")
+        assert message in finding.message
+
+
+@pytest.mark.parametrize(("flags", "count"), [([], 1), (["--require-users"], 0), (["--first-users-dir", "users"], 0)])
+def test_settings_that_leave_a_node_open_are_named(ringhold, tmp_path: Path, flags: list[str], count: int) -> None:
+    grpc, http = free_ports(2)
+    addresses = ["--grpc", f"0.0.0.0:{grpc}", "--advertise-grpc", f"127.0.0.1:{grpc}", "--http", f"127.0.0.1:{http}"]
+    ended = ringhold("doctor", "node", "--data-dir", str(tmp_path), "--insecure", *addresses, *flags, "-o", "plain")
+    assert ended.out.count(b"ringhold user create") == count

@@ -393,6 +393,23 @@ def test_tls_alone_does_not_admit_other_machines(tmp_path: Path) -> None:
         assert NodeConfig.model_validate({**tls, setting: True, "require_users": True}).needs_users
 
 
+def test_which_settings_leave_a_node_open(tmp_path: Path) -> None:
+    """With or without TLS, one port beyond loopback and `insecure` do, unless another setting asks for credentials."""
+    tls = {"tls_cert_file": "n.crt", "tls_key_file": "n.key", "tls_ca_file": "ca.crt"}
+
+    def is_open(**settings: object) -> bool:
+        return NodeConfig.model_validate({"data_dir": tmp_path, **settings}).is_open_without_users
+
+    assert not is_open(insecure=True)
+    for remote in ({"grpc": "10.0.0.1:50051"}, {"http": "10.0.0.1:50052"}):
+        assert is_open(**remote, insecure=True)
+        assert is_open(**remote, **tls, insecure=True)
+        assert not is_open(**remote, **tls)
+        assert not is_open(**remote, **tls, insecure=True, tls_client_auth=True)
+        assert not is_open(**remote, insecure=True, require_users=True)
+        assert not is_open(**remote, insecure=True, owner_token_file="token")
+
+
 def test_the_variables_of_clients_do_not_keep_a_node_from_starting() -> None:
     """The guide on users exports a token in the shell."""
     names = ("TOKEN", "TOKEN_FILE", "CONTEXT", "CONTEXTS_FILE")

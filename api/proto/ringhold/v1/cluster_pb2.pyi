@@ -142,7 +142,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "transactions", "entries_behind", "reluctant_for")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "is_open", "feature_level_max", "outcomes", "transactions", "entries_behind", "reluctant_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -159,6 +159,7 @@ class NodeStatus(_message.Message):
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
     INSECURE_FIELD_NUMBER: _ClassVar[int]
+    IS_OPEN_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
@@ -180,12 +181,13 @@ class NodeStatus(_message.Message):
     unreachable: _containers.RepeatedCompositeFieldContainer[UnreachableNode]
     certificate_expires_in_s: float
     insecure: bool
+    is_open: bool
     feature_level_max: int
     outcomes: OutcomeTables
     transactions: WaitingTransactions
     entries_behind: int
     reluctant_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OutcomeTables(_message.Message):
     __slots__ = ("count", "bytes", "fullest_ratio", "fullest_partition", "largest_user")

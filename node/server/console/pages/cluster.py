@@ -9,7 +9,7 @@ from typing import Final
 import rich.text  # noqa: F401 - `notes` would import it at the first request, on the event loop
 from aiohttp import web
 
-from .....api.cli.views.cluster import natural_order, notes, sorted_by_name, version_lines
+from .....api.cli.views.cluster import natural_order, notes, open_names, sorted_by_name, version_lines
 from .....api.cli.views.health import HEALTH_STYLES
 from .....api.cli.views.waiting_transactions import cluster_transactions
 from .....api.client._core.wire import result_of
@@ -69,6 +69,7 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
     if not visit.may("cluster.view"):
         return visit.redirect(link("records"))
     cluster = shown_cluster(await visit.run(cluster_pb2.StatusRequest()))
+    visit.open_nodes = open_names(cluster.status)
     lines = [*version_lines(cluster.status), *islice(notes(cluster.status), NOTES_SHOWN_MAX)]
     return page(
         "overview",
