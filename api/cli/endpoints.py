@@ -8,6 +8,7 @@ import socket
 import ssl
 import time
 from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING
@@ -41,89 +42,147 @@ OTHER_HOST_CODES = (62, 64)
 """X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
 
 
-class TlsProblem(str):
-    """A problem that the options for TLS or the certificates cause. The text says what to do."""
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Why no node can be used at an address.
 
-    __slots__ = ()
+    `is_about_tls` means that the options for TLS or the certificates may be the cause, and the text says what to do.
+    `is_permanent` means that the server has answered in a way that waiting can't change.
+    """
+
+    text: str
+    is_about_tls: bool = False
+    is_permanent: bool = False
+
+
+class UnusableEndpoints(Unavailable):
+    """Every endpoint has a permanent problem, so the command's options or the certificates must change."""
 
 
 def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None" = None) -> None:
     """Return as soon as one of the addresses may be a node's gRPC port. Raises Unavailable if none can be."""
     deadline = time.monotonic() + min(timeout_s, RETRY_S_MAX)
-    context = None
-    if tls:
-        from ..client._transport.tls import make_context
-
-        context = make_context(tls)
-        context.set_alpn_protocols(["h2"])
-    found: SimpleQueue[tuple[str, str]] = SimpleQueue()
+    context = client_context(tls) if tls else None
+    found: SimpleQueue[tuple[str, Problem | None]] = SimpleQueue()
     for address in addresses:
-        Thread(target=lambda at=address: found.put((at, find_problem(at, deadline, context))), daemon=True).start()
-    problems: dict[str, str] = {}
+        Thread(target=lambda at=address: found.put((at, find_problem(at, deadline, context, tls))), daemon=True).start()
+    problems: dict[str, Problem] = {}
     for _ in addresses:
         try:
             address, problem = found.get(timeout=max(0.0, deadline - time.monotonic()) + ANSWER_S_MAX)
         except Empty:
             return  # an endpoint that does not answer may be a node that is stalled
-        if not problem:
+        if problem is None:
             return
         problems[address] = problem
-    advice = "" if any(isinstance(problem, TlsProblem) for problem in problems.values()) else ENDPOINT_ADVICE
-    described = "; ".join(map(problems.__getitem__, dict.fromkeys(addresses)))
-    raise Unavailable(Reason.NO_ENDPOINT, f"can't connect to the cluster: {described}{advice}")
+    advice = "" if any(problem.is_about_tls for problem in problems.values()) else ENDPOINT_ADVICE
+    described = "; ".join(problems[address].text for address in dict.fromkeys(addresses))
+    kind = UnusableEndpoints if all(problem.is_permanent for problem in problems.values()) else Unavailable
+    raise kind(Reason.NO_ENDPOINT, f"can't connect to the cluster: {described}{advice}")
 
 
-def find_problem(address: str, deadline: float, context: ssl.SSLContext | None) -> str:
-    """Why no node can be at an address; empty if there may be one. Refused connections are retried until `deadline`."""
-    while True:
-        try:
-            host, port = parse_address(address)
-            plain = socket.create_connection((host, port), RETRY_S_MAX)
-            with plain if context is None else context.wrap_socket(plain, server_hostname=host) as connection:
-                problem = find_protocol_problem(connection, address)
-        except TimeoutError:
-            return ""
-        except ConnectionRefusedError:
-            problem = f"{address} refuses connections"
-        except ssl.SSLError as error:
-            return describe_tls_error(address, error)
-        except OSError as error:
-            return f"{address} is unreachable ({error.strerror})"
-        if not problem or time.monotonic() >= deadline:
-            return problem
-        time.sleep(RETRY_INTERVAL_S)
+def client_context(tls: "Tls") -> ssl.SSLContext:
+    """Raises InvalidRequest if the files can't be used."""
+    from ..client._transport.tls import make_context
+
+    context = make_context(tls)
+    context.set_alpn_protocols(["h2"])
+    return context
 
 
-def find_protocol_problem(connection: socket.socket, address: str) -> str:
-    """Send an HTTP/2 preface, and look at the answer."""
+def find_problem(address: str, deadline: float, context: ssl.SSLContext | None, tls: "Tls | None") -> Problem | None:
+    """Why no node can be at an address; None if there may be one. Refused connections are retried until `deadline`."""
+    previous = None
+    try:
+        while problem := try_once(address, context, tls):
+            if problem.is_permanent and problem == previous:  # twice, because a node that is stopping may look the same
+                return problem
+            if time.monotonic() >= deadline:
+                return replace(problem, is_permanent=False)
+            previous = problem
+            time.sleep(RETRY_INTERVAL_S)
+    except TimeoutError:
+        return None  # a node that is stalled
+    except ssl.SSLError as error:
+        return describe_tls_error(address, error)
+    except OSError as error:
+        return Problem(f"{address} is unreachable ({error.strerror})")
+    return None
+
+
+def try_once(address: str, context: ssl.SSLContext | None, tls: "Tls | None") -> Problem | None:
+    """Connect, send an HTTP/2 preface, and look at the answer. Raises OSError if no attempt should follow."""
+    try:
+        with connect(address, context) as connection:
+            answer = answer_to_preface(connection)
+    except ConnectionRefusedError:
+        return Problem(f"{address} refuses connections")
+    if answer.startswith(b"HTTP/1."):
+        return Problem(f"{address} is an HTTP port, not a node's gRPC port", is_permanent=True)
+    return None if answer else describe_closed_connection(address, tls)
+
+
+def connect(address: str, context: ssl.SSLContext | None) -> socket.socket:
+    """Open a connection, and complete the TLS handshake if there is a context. Raises OSError."""
+    host, port = parse_address(address)
+    plain = socket.create_connection((host, port), RETRY_S_MAX)
+    return plain if context is None else context.wrap_socket(plain, server_hostname=host)
+
+
+def answer_to_preface(connection: socket.socket) -> bytes:
+    """The beginning of the answer to an HTTP/2 preface; empty if the connection is closed. Raises TimeoutError."""
     try:
         connection.sendall(HTTP2_PREFACE)
-        answer = connection.recv(16)
+        return connection.recv(16)
     except TimeoutError:
-        return ""  # a node that is stalled
+        raise
     except OSError:
-        answer = b""
-    if answer.startswith(b"HTTP/1."):
-        return f"{address} is an HTTP port, not a node's gRPC port"
-    if answer:
-        return ""
-    if not isinstance(connection, ssl.SSLSocket):
-        return TlsProblem(f"{address} closes the connection. If the cluster uses TLS, set --tls-ca-file")
-    return TlsProblem(
-        f"{address} closes the connection. If it asks for a certificate, set --tls-cert-file and --tls-key-file"
-    )
+        return b""
 
 
-def describe_tls_error(address: str, error: ssl.SSLError) -> TlsProblem:
-    if isinstance(error, ssl.SSLCertVerificationError):
-        if error.verify_code in OTHER_HOST_CODES:
-            return TlsProblem(
-                f"the certificate of {address} is for other hosts. Use one of them, or renew it with `ringhold certs "
-                "create-node NAME HOST --replace`"
-            )
-        return TlsProblem(
-            f"the certificate of {address} is not accepted ({error.verify_message}). Set --tls-ca-file to its CA"
+def describe_closed_connection(address: str, tls: "Tls | None") -> Problem:
+    """A node does that if the client lacks TLS or a certificate, but so does a proxy whose node has yet to start."""
+    if not tls:
+        text = f"{address} closes the connection. If the cluster uses TLS, set --tls-ca-file"
+        return Problem(text, is_about_tls=True, is_permanent=uses_tls(address))
+    text = f"{address} closes the connection. If it asks for a certificate, set --tls-cert-file and --tls-key-file"
+    return Problem(text, is_about_tls=True, is_permanent=rejects_client(address, tls))
+
+
+def uses_tls(address: str) -> bool:
+    """Whether the server presents a certificate."""
+    trusting_nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    return isinstance(handshake_error(address, trusting_nobody), ssl.SSLCertVerificationError)
+
+
+def rejects_client(address: str, tls: "Tls") -> bool:
+    """Whether the server needs a client certificate, or another one. Only up to TLS 1.2 does the handshake show it."""
+    context = client_context(tls)
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    error = handshake_error(address, context)
+    if isinstance(error, ssl.SSLError):
+        return error.reason != "TLSV1_ALERT_PROTOCOL_VERSION"
+    return isinstance(error, ConnectionResetError)
+
+
+def handshake_error(address: str, context: ssl.SSLContext) -> OSError | None:
+    try:
+        connect(address, context).close()
+    except OSError as error:
+        return error
+    return None
+
+
+def describe_tls_error(address: str, error: ssl.SSLError) -> Problem:
+    if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code in OTHER_HOST_CODES:
+        text = (
+            f"the certificate of {address} is for other hosts. Use one of them, or renew it with `ringhold certs "
+            "create-node NAME HOST --replace`"
         )
-    if error.reason in NOT_TLS_REASONS:
-        return TlsProblem(f"{address} does not use TLS. Omit --tls-ca-file and RINGHOLD_TLS_CA_FILE")
-    return TlsProblem(f"the TLS handshake with {address} failed ({error.reason})")
+    elif isinstance(error, ssl.SSLCertVerificationError):
+        text = f"the certificate of {address} is not accepted ({error.verify_message}). Set --tls-ca-file to its CA"
+    elif error.reason in NOT_TLS_REASONS:
+        text = f"{address} does not use TLS. Omit --tls-ca-file and RINGHOLD_TLS_CA_FILE"
+    else:  # for example, a proxy has closed the connection
+        return Problem(f"the TLS handshake with {address} failed ({error.reason})", is_about_tls=True)
+    return Problem(text, is_about_tls=True, is_permanent=True)

@@ -5,13 +5,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ...errors import InvalidRequest, RingholdError
+from ...errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported
 from ..declarations import Commands, argument, option
+from ..endpoints import UnusableEndpoints
 from ..errors import UsageError, error_message
 from ..options import ClientOptions, as_bytes
 from ..status_polling import watch as watch_cluster
 from ..views.cluster import explanation_view, ring_view, status_view
-from ..views.health import health_view
+from ..views.health import health_view, unknown_health_view
 
 if TYPE_CHECKING:
     from ...client import ClusterStatus
@@ -42,10 +43,21 @@ def show_health(
     Exit code 2 (`NOT_SERVING`) means that some keys are unavailable (`NO_LEADER`, `NO_HEALTHY_REPLICA`, `DISK_FULL` if
     partitions refuse writes, or `RULES_OUTDATED` on all nodes), or that no node responds, in which case the error's
     reason is shown. An invalid command line also exits with 2, but prints nothing to stdout.
+
+    If the command can't ask the cluster, for example because its token or its TLS options are wrong, it reports that
+    error and exits with 2 at once, even with `--wait`.
     """
     end = time.monotonic() + wait
     while True:
-        status = status_or_outage(options, is_gate=wait > 0)
+        try:
+            status = probed_status(options, is_gate=wait > 0)
+        except InvalidRequest:
+            raise
+        except RingholdError as error:
+            status = outage_status(error)
+            if is_permanent(error, options):
+                options.show(unknown_health_view(status))
+                raise typer.Exit(HEALTH_EXIT_CODES[status.health]) from error
         if status.health not in ("DEGRADED", "NOT_SERVING") or time.monotonic() >= end:
             break
         time.sleep(HEALTH_POLL_INTERVAL_S)
@@ -58,19 +70,28 @@ def show_health(
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])
 
 
-def status_or_outage(options: ClientOptions, *, is_gate: bool) -> "ClusterStatus":
-    """The status of the cluster. If no node answers, the result is a status with the health NOT_SERVING."""
-    from ...client import ClusterStatus, HealthProblem
+def probed_status(options: ClientOptions, *, is_gate: bool) -> "ClusterStatus":
+    """The status of the cluster, including the lag of earlier releases. Raises RingholdError."""
     from ..lag_probes import with_probed_lag
 
-    try:
-        with options.connect() as client:
-            return with_probed_lag(client.admin.status(), options.connection().tls, is_gate=is_gate)
-    except InvalidRequest:
-        raise
-    except RingholdError as error:
-        problem = HealthProblem(error.reason, error_message(error))
-        return ClusterStatus("", "", 0, (), (), health="NOT_SERVING", problems=(problem,))
+    with options.connect() as client:
+        return with_probed_lag(client.admin.status(), options.connection().tls, is_gate=is_gate)
+
+
+def outage_status(error: RingholdError) -> "ClusterStatus":
+    """What `health` reports if no node has given it a status."""
+    from ...client import ClusterStatus, HealthProblem
+
+    problem = HealthProblem(error.reason, error_message(error))
+    return ClusterStatus("", "", 0, (), (), health="NOT_SERVING", problems=(problem,))
+
+
+def is_permanent(error: RingholdError, options: ClientOptions) -> bool:
+    """Whether the status would fail in the same way however long the command waits."""
+    if error.reason == Reason.NOT_LOCAL:  # the first user is yet to be created, which helps only if the command is one
+        settings = options.connection()
+        return not (settings.token or settings.token_file or settings.tls_cert_file)
+    return isinstance(error, AccessDenied | UnusableEndpoints | Unsupported)
 
 
 @app.subcommand(

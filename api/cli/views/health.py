@@ -1,6 +1,6 @@
 """Formats the health of the cluster for `health` and `status`."""
 
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
 from ..output import OutputView, Unwrapped, styled, tab_separated
@@ -23,6 +23,13 @@ def health_view(status: "ClusterStatus") -> OutputView:
         json=lambda: {"health": status.health, "problems": [asdict(problem) for problem in status.problems]},
         plain=lambda: tab_separated([[status.health, reasons_text(status)]]),
     )
+
+
+def unknown_health_view(status: "ClusterStatus") -> OutputView:
+    """For a command that could not ask a cluster which may well be serving. Scripts get the same as for an outage."""
+    (problem,) = status.problems
+    line = f"health unknown: {problem.message}"
+    return replace(health_view(status), table=lambda: Unwrapped(styled(line, "bold red")))
 
 
 def health_text(status: "ClusterStatus") -> str:

@@ -2,10 +2,12 @@
 
 import asyncio
 import socket
+import socketserver
+import ssl
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import grpc
@@ -17,7 +19,7 @@ from support.fake_server import FakeCluster, fake_cluster
 from support.node_certificates import certificates, tls_of
 
 from ringhold import Tls
-from ringhold.api.cli.endpoints import check_endpoints
+from ringhold.api.cli.endpoints import UnusableEndpoints, check_endpoints
 from ringhold.api.errors import Unavailable
 
 HOSTS = ("127.0.0.1", "127.0.0.2")
@@ -67,7 +69,7 @@ def test_one_endpoint_of_several_is_enough(ringhold: RunCommand, cluster: FakeCl
 async def test_an_http_port_is_named() -> None:
     """The message says that an endpoint is an HTTP port, which is easily confused with the node's gRPC port."""
     async with TestServer(web.Application(), host="127.0.0.1") as server:
-        with pytest.raises(Unavailable, match=f"127.0.0.1:{server.port} is an HTTP port"):
+        with pytest.raises(UnusableEndpoints, match=f"127.0.0.1:{server.port} is an HTTP port"):
             await asyncio.to_thread(check_endpoints, [f"127.0.0.1:{server.port}"], 60.0)
 
 
@@ -111,7 +113,34 @@ def test_tls_settings_that_do_not_fit(tmp_path: Path) -> None:
             (other_host, Tls(folder / "ca.crt", *user), "is for other hosts. Use one of them, or renew it"),
             (without_tls, Tls(folder / "ca.crt", *user), "does not use TLS. Omit --tls-ca-file"),
         ):
-            with pytest.raises(Unavailable, match=problem):
+            with pytest.raises(UnusableEndpoints, match=problem):
                 check_endpoints([endpoint], 10.0, tls)
     finally:
         server.stop(None)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("tls_version_min", [None, ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3], ids=str)
+def test_a_proxy_without_its_node_is_worth_waiting_for(tmp_path: Path, tls_version_min) -> None:
+    """It closes each connection, as a node does if TLS or a certificate is missing. It may also terminate TLS."""
+    folder = certificates(tmp_path / "certs", "n-1")
+    context, tls = None, Tls(folder / "ca.crt")
+    if tls_version_min:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.minimum_version = tls_version_min
+        context.load_cert_chain(folder / "n-1.crt", folder / "n-1.key")
+
+    class Closing(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            if context:
+                with suppress(ssl.SSLError):  # the client offers only an earlier version
+                    context.wrap_socket(self.request, server_side=True).close()
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Closing) as proxy:
+        threading.Thread(target=proxy.serve_forever, args=(0.01,)).start()
+        try:
+            with pytest.raises(Unavailable, match="closes the connection") as refused:
+                check_endpoints([f"127.0.0.1:{proxy.server_address[1]}"], 0.5, tls if context else None)
+        finally:
+            proxy.shutdown()
+    assert not isinstance(refused.value, UnusableEndpoints)

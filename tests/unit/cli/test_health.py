@@ -14,6 +14,7 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 
 from ringhold.api.cli.commands import cluster as cluster_commands
 from ringhold.api.cli.lag_probes import is_excused, with_probed_lag
+from ringhold.api.cli.options import ClientOptions
 from ringhold.api.cli.views.cluster import ring_view, status_view
 from ringhold.api.client.results import (
     ClusterStatus,
@@ -112,12 +113,31 @@ def test_health_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster)
 def test_health_waits(ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """With --wait, `health` returns when the cluster is healthy or the time is over, and prints the last status."""
     monkeypatch.setattr(cluster_commands, "HEALTH_POLL_INTERVAL_S", 0.01)
-    cluster.faults.append(Fault("Status", times=1, error=error_for("PERMISSION_DENIED", "not yet")))
+    cluster.faults.append(Fault("Status", times=1, error=error_for("NO_HEALTHY_REPLICA", "not yet")))
     assert ringhold("health", "--wait", "60", "-o", "plain") == CommandResult(0, b"HEALTHY\t-\n", "")
     fall_ill(cluster, cluster_pb2.CLUSTER_HEALTH_DEGRADED)
     before = len(cluster.calls_of("Status"))
     assert ringhold("health", "--wait", "0.2").code == 1
     assert len(cluster.calls_of("Status")) > before + 1
+
+
+@pytest.mark.parametrize("reason", ["UNAUTHENTICATED", "PERMISSION_DENIED", "UNIMPLEMENTED"])
+def test_health_does_not_wait_after_a_permanent_error(ringhold: RunCommand, cluster: FakeCluster, reason: str) -> None:
+    """It does not claim that the cluster is down. Scripts get the same exit code and fields as for an outage."""
+    cluster.faults.append(Fault("Status", times=2, error=error_for(reason, "refused")))
+    ended = ringhold("health", "--wait", "60")
+    assert (ended.code, ended.out.startswith(b"health unknown: refused")) == (2, True)
+    ended = ringhold("health", "--wait", "60", "-o", "plain")
+    assert ended == CommandResult(2, f"NOT_SERVING\t{reason}\n".encode(), "")
+
+
+def test_only_a_caller_with_credentials_waits_for_the_first_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An unattended setup may be about to create its user. Any other remote caller would then be refused again."""
+    error = error_for("NOT_LOCAL", "this cluster has no users yet")
+    assert cluster_commands.is_permanent(error, ClientOptions(endpoints="a:1"))
+    assert not cluster_commands.is_permanent(error, ClientOptions(endpoints="a:1", token_file="token"))
+    monkeypatch.setenv("RINGHOLD_TOKEN", "token")
+    assert not cluster_commands.is_permanent(error, ClientOptions(endpoints="a:1"))
 
 
 def test_status_says_what_is_wrong(ringhold: RunCommand, cluster: FakeCluster) -> None:
