@@ -1,7 +1,8 @@
 # Container image of a Ringhold node. The first stage builds the wheel. The second stage contains Python, the wheel and
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
-#   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data ringhold:0.8.0
+#   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data \
+#     -e RINGHOLD_REPLICATION_FACTOR=1 ringhold:0.8.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # Anyone who can connect has full access, even with TLS. Before you publish the ports on another address, follow
@@ -47,15 +48,13 @@ RUN groupadd --gid 65532 ringhold \
     && rm -rf $(python -c "import ensurepip, pip; print(*ensurepip.__path__, pip.__path__[0] + '*')") \
               /usr/bin/pip* /usr/local/bin/pip*
 COPY manifests/image.toml /etc/ringhold.toml
+COPY manifests/health-check.sh /etc/ringhold-health-check.sh
 COPY --from=builder /opt/ringhold /opt/ringhold
 USER 65532:65532
 VOLUME /data
 EXPOSE 50051 50052
 STOPSIGNAL SIGTERM
-# Bash opens the connection itself. This avoids starting Python every ten seconds, and ignores HTTP proxies. A node with
-# TLS closes this connection at once, which shows as well that it responds.
-HEALTHCHECK --interval=10s --timeout=3s --start-period=30s --retries=3 \
-    CMD ["bash", "-c", "http=${RINGHOLD_HTTP:-:50052}; exec 3<>/dev/tcp/127.0.0.1/${http##*:} && printf 'GET /health/live HTTP/1.0\\r\\n\\r\\n' >&3 && { read -r _ status _ <&3; [ \"${RINGHOLD_TLS_CERT_FILE:+200}${status}\" = 200 ]; }"]
+HEALTHCHECK --interval=10s --timeout=3s --start-period=30s --retries=3 CMD ["bash", "/etc/ringhold-health-check.sh"]
 # The kernel drops a SIGTERM to process 1 if there is no handler. Blocking it keeps it pending until Python has one.
 ENTRYPOINT ["env", "--block-signal=TERM", "ringhold"]
 CMD ["serve"]

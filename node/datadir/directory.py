@@ -92,6 +92,10 @@ class DataDirectory:
     def engine_path(self) -> Path:
         return self.path / "engine"
 
+    def publish_http_address(self, scheme: str, host: str, port: int) -> None:
+        """Write where the node listens into the lock file, for manifests/health-check.sh. Raises FolderError."""
+        self._lock.add_line(f"{scheme} {host} {port}")
+
     def identity(self) -> Identity | None:
         """The identity in the directory; None if the directory is new. Raises FolderError if it is damaged."""
         return read_identity(self.path)

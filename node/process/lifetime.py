@@ -165,6 +165,7 @@ async def run_once(
         stack.push_async_callback(server.stop, None)  # releases the port if the start fails
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
+        folder.publish_http_address("https" if tls else "http", *parse_address(config.http))
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
         if config.owner_token_file:

@@ -1,4 +1,4 @@
-"""A flock that reserves a directory until its process ends. The file has the process id, for messages only."""
+"""A flock that reserves a directory until its process ends. The file's first line is the process id, for messages."""
 
 import errno
 import os
@@ -35,12 +35,19 @@ class DirectoryLock:
             os.pwrite(self._file, f"{os.getpid()}\n".encode(), 0)
         except BlockingIOError as error:
             # The holder's id is missing for a moment after it took the lock.
-            number = os.pread(self._file, 20, 0).strip().decode(errors="replace")
+            number = os.pread(self._file, 20, 0).partition(b"\n")[0].decode(errors="replace")
             holder = f"process {number}" if number else "another process"
             self.release()
             raise FolderInUse(f"the data directory {self._folder} is in use by {holder}") from error
         except OSError as error:
             self.release()
+            raise folder_error(self._folder, error) from error
+
+    def add_line(self, line: str) -> None:
+        """Add a line after the process id. The next holder removes it. Raises FolderError."""
+        try:
+            os.pwrite(self._file, f"{line}\n".encode(), os.fstat(self._file).st_size)
+        except OSError as error:
             raise folder_error(self._folder, error) from error
 
     def release(self) -> None:

@@ -1,7 +1,6 @@
 """Clusters with TLS."""
 
 import asyncio
-import json
 import os
 import random
 import re
@@ -26,6 +25,7 @@ from support.ports import free_ports
 from support.releases import FORMAT_3
 
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
+from ringhold.node.cli.app import main
 from ringhold.node.tls.creation import CertificateAuthority
 
 pytestmark = pytest.mark.long
@@ -62,17 +62,24 @@ def test_only_health_checks_need_no_certificate(three_with_tls: Sequence[NodePro
     assert replace(node, certificates=None).http_status("/health/ready") == 0
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the image runs on Linux")
 def test_the_health_check_of_the_image(three_with_tls: Sequence[NodeProcess]) -> None:
-    """The command in the Dockerfile succeeds for a node with TLS, and fails if nothing listens."""
-    (words,) = re.findall(r"^HEALTHCHECK .*\\\n +CMD (.*)", (ROOT / "Dockerfile").read_text(), re.MULTILINE)
+    """It finds a node that has its address and its TLS from flags, and fails for a process that is no node."""
 
-    def check(**variables: str) -> int:
-        return subprocess.run(json.loads(words), env={**os.environ, **variables}, timeout=10, check=False).returncode
+    def check(pid: int) -> int:
+        command = ["bash", ROOT / "manifests" / "health-check.sh", f"/proc/{pid}"]
+        return subprocess.run(command, timeout=10, check=False).returncode
 
+    assert check(three_with_tls[0].process.pid) == 0
+    assert check(os.getpid()) == 1
+
+
+def test_health_does_not_wait_with_wrong_tls_options(three_with_tls: Sequence[NodeProcess], capsys) -> None:
+    """The node only closes the connection of a client without TLS or without a certificate."""
     node = three_with_tls[0]
-    assert check(RINGHOLD_HTTP=node.http, RINGHOLD_TLS_CERT_FILE="node.crt") == 0
-    assert check(RINGHOLD_HTTP=node.http) != 0
-    assert check(RINGHOLD_HTTP=f"127.0.0.1:{free_ports(1)[0]}", RINGHOLD_TLS_CERT_FILE="node.crt") != 0
+    for options in ([], ["--tls-ca-file", str(node.certificates / "ca.crt")]):
+        assert main(["health", "--wait", "30", "--endpoints", node.grpc, *options]) == 2
+        assert capsys.readouterr().out.startswith("health unknown: can't connect to the cluster")
 
 
 def test_the_handshakes_of_strangers_delay_nobody(three_with_tls: Sequence[NodeProcess]) -> None:

@@ -28,6 +28,8 @@ def check_node(context: typer.Context, config: ConfigFile = None, output: Output
 
     Takes the same options, environment variables and file as `serve`; run it as the same user. It connects only to the
     seeds, and leaves nothing on the disk. The exit code is 0 if all is well, 1 for warnings, and 2 for failures.
+
+    If a node is already running on the data directory, that is the only failure reported. Use `doctor cluster` for it.
     """
     check_nodes_run_here()
     from ..doctor.findings import report

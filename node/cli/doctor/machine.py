@@ -13,13 +13,14 @@ from pathlib import Path
 
 from .... import __version__
 from ....api._internal.host import system
+from ....api._internal.local.locks import is_locked
 from ....api._internal.open_nodes import CLOSING_ADVICE
 from ....api._internal.wire.addresses import parse_address
 from ....api.cli.errors import CommandFailed
 from ....api.cli.output import size_text
 from ...config import NodeConfig
 from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
-from ...datadir.directory import read_identity
+from ...datadir.directory import LOCK_FILE, read_identity
 from ...datadir.disk_space import reserve_in_bytes
 from ...process import pure_protobuf
 from ...process.division import (
@@ -51,9 +52,21 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
         yield Finding("failure", "settings", str(error), "Correct it, and run the other checks again.")
         return
     yield Finding("ok", "settings", "they are valid")
+    if is_in_use(config.data_dir):
+        # That node may have got other settings by its flags, as a pod does. The other checks would then blame it.
+        message = f"a node is already running on {config.data_dir.absolute()}, so no other one can start there"
+        yield Finding("failure", "disk", message, "To check a running node, use `ringhold doctor cluster`.")
+        return
     for check in (check_versions, check_processes, check_seeds, check_directory, check_certificate, check_access):
         yield from check(config)
     yield judge_descriptors(0, without_reserve(system.descriptors_max()))
+
+
+def is_in_use(folder: Path) -> bool:
+    try:
+        return is_locked(folder / LOCK_FILE)
+    except OSError:  # `check_directory` reports a directory that can't be used
+        return False
 
 
 def check_versions(config: NodeConfig) -> Iterator[Finding]:
@@ -138,9 +151,10 @@ def check_directory(config: NodeConfig) -> Iterator[Finding]:
         problem = folder_error(folder, error) if isinstance(error, OSError) else error
         yield Finding("failure", "disk", str(problem), "Correct that, or set --data-dir to another directory.")
         return
-    if identity is not None and (identity.cluster, identity.engine) != (config.cluster, config.engine):
-        advice = f"Set --cluster {identity.cluster} --engine {identity.engine}, or another --data-dir."
-        yield Finding("failure", "disk", f"{folder} was created for another cluster or engine", advice)
+    # The directory of a node that has left its cluster gets a new node, with any settings.
+    if identity and not identity.left and (identity.cluster, identity.engine) != (config.cluster, config.engine):
+        message = f"{folder} needs --cluster {identity.cluster} --engine {identity.engine}, but these settings differ"
+        yield Finding("failure", "disk", message, "Pass the same options as to `serve`, or set another --data-dir.")
     free = f"{size_text(space.free)} are free for {folder}"
     if space.free < 2 * (reserve_bytes := reserve_in_bytes(config.disk_reserve_bytes, space.total)):
         advice = f"Free some space: below {size_text(reserve_bytes)} the node rejects writes."

@@ -2,6 +2,7 @@
 
 import json
 import socket
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -59,6 +60,24 @@ def test_unusable_folders_are_found(ringhold: RunCommand, tmp_path: Path) -> Non
     folder.open_identity(name="a", cluster="other", engine="sqlite")
     folder.close()
     assert problems(ringhold, folder.path) == [("failure", "disk")]
+
+
+def test_a_running_node_is_not_blamed_for_its_flags(ringhold: RunCommand, tmp_path: Path) -> None:
+    """In a pod, `doctor node` lacks the cluster and the engine that the node got by flags, and its ports are taken."""
+    with closing(DataDirectory(tmp_path)) as folder, socket.create_server(("127.0.0.1", 0)) as taken:
+        folder.open_identity(name="a", cluster="other", engine="rocksdb")
+        http = f"127.0.0.1:{taken.getsockname()[1]}"
+        ended = ringhold("doctor", "node", "--data-dir", str(tmp_path), "--http", http, "-o", "json")
+    (found,) = (each for each in json.loads(ended.out)["findings"] if each["level"] != "ok")
+    assert (ended.code, "already running" in found["message"], "doctor cluster" in found["advice"]) == (2, True, True)
+
+
+def test_the_directory_of_a_removed_node_fits_any_cluster(ringhold: RunCommand, tmp_path: Path) -> None:
+    """`serve` creates a new node in it."""
+    with closing(DataDirectory(tmp_path)) as folder:
+        folder.open_identity(name="a", cluster="other", engine="rocksdb")
+        folder.mark_left()
+    assert problems(ringhold, tmp_path) == []
 
 
 def test_certificates_are_checked(ringhold: RunCommand, tmp_path: Path) -> None:

@@ -300,5 +300,6 @@ def test_base_image_and_health_check() -> None:
     """The base image is a slim image of a supported Python and can be replaced. The health check is in the image."""
     bases = [rest.split()[0] for name, rest in instructions() if name == "FROM"]
     assert (instruction("ARG"), bases) == ("BASE_IMAGE=python:3.14-slim", ["${BASE_IMAGE}", "${BASE_IMAGE}"])
-    assert "/health/live" in instruction("HEALTHCHECK")
+    _, script = json.loads(instruction("HEALTHCHECK").partition(" CMD ")[2])
+    assert ("COPY", f"manifests/health-check.sh {script}") in instructions()
     assert instruction("VOLUME") == "/data"
