@@ -19,7 +19,7 @@ from ..api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ..gossip.core.events import ReportChange
 from ..gossip.ports import GossipTransport as GossipExchange
 from ..ring.access import AccessRules
-from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
+from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology, partition_of_group
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp
 from .admin.clock_skew import ClockSkew
@@ -69,6 +69,7 @@ from .replication.events import (
     GroupsEvent,
     LeaderChanged,
     LinkFoundSlow,
+    OutcomeTableNearlyFull,
     QuorumContactChanged,
     ReplicaStatusChanged,
     SnapshotOffered,
@@ -600,7 +601,7 @@ class RunningNode:
                 return
             await self._clock.sleep(0.005)
 
-    def _handle_event(self, event: NodeEvent) -> None:  # noqa: C901, PLR0912 - one case for each event
+    def _handle_event(self, event: NodeEvent) -> None:  # noqa: C901, PLR0912, PLR0915 - one case for each event
         """Tell the other packages what they need to know of an event."""
         match event:
             case ReportChange(before, after):
@@ -616,6 +617,8 @@ class RunningNode:
                 self._handle_quorum_contact(is_cut_off)
             case LinkFoundSlow(retry_s):
                 self._parts.warn("link_slow", retry_s=retry_s)
+            case OutcomeTableNearlyFull(group, ratio):
+                self._parts.warn("outcomes_nearly_full", partition=partition_of_group(group), used=round(ratio, 2))
             case LeaderChanged(group, leader, term):
                 self.gateway.leader_cache.update_from_replica(group, leader, term, self._clock.now())
                 self._leadership_log.record(group, is_leader=leader == self.settings.node.id)

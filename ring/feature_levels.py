@@ -128,3 +128,8 @@ REPLICA_COMPARISON_LEVEL = 6
 
 FINDS_ANCHOR_LEVEL = 7
 """Replicas find the anchor of a request that has only an id, while they apply its command."""
+
+# Level 8
+
+OUTCOME_SWEEPS_LEVEL = 8
+"""Leaders propose sweeps, which enlarge a partition's table of outcomes and delete its expired rows."""

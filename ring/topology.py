@@ -19,7 +19,7 @@ from .hashing import check_partition_count
 from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
-FEATURE_LEVEL = 7
+FEATURE_LEVEL = 8
 """The highest feature level that this release supports. docs/operate/upgrade-older.md lists what each level enables."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)

@@ -431,6 +431,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdQuotaNearlyUsed"}', value: 1}
 
+  - name: a hot key fills a table of outcomes
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_outcomes_fullest_ratio{job="db", instance="a"}', values: 0.3+0.1x4}
+      - {series: 'ringhold_outcomes_fullest_ratio{job="db", instance="b"}', values: 0.43x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 4m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdOutcomesNearlyFull"}', value: 1}
+
   - name: a restore does not end
     interval: 1m
     input_series:

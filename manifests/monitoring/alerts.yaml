@@ -272,6 +272,14 @@ groups:
           summary: "The prefix '{{ $labels.prefix }}' of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota."
           runbook: docs/operate/troubleshoot.md#a-quota-is-nearly-used-up
 
+      - alert: RingholdOutcomesNearlyFull
+        expr: ringhold_outcomes_fullest_ratio >= 0.5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A partition led by {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its table of outcomes."
+          runbook: docs/operate/troubleshoot.md#a-table-of-outcomes-is-nearly-full
+
       - alert: RingholdScrubOverdue
         expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
         labels: {severity: info}

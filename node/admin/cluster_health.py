@@ -19,6 +19,7 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
+from ...ring.feature_levels import OUTCOME_SWEEPS_LEVEL
 from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
@@ -28,6 +29,7 @@ from ..rebalance.healer import encode_healing
 from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
+from ..statemachine.dedupe import NEARLY_FULL_RATIO
 from .hot_spots import hot_spot_problems
 from .transfer_status import encode_transfer, node_name, reported_transfers, stall_text
 
@@ -38,6 +40,9 @@ STALLS_SHOWN_MAX = 3
 
 CLOCK_SKEW_S_MAX = 10.0
 """A larger skew is reported. Synchronized clocks stay far below it, and credentials last far longer."""
+
+OUTCOMES_DEGRADED_RATIO = 0.7
+"""A table of outcomes refuses a single user's writes from 0.75 on, and its usage then varies around that."""
 
 Problem: TypeAlias = tuple[cluster_pb2.ClusterHealth, str, str]
 """(health, reason for applications, message for people)."""
@@ -218,6 +223,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from healing_problems(report)
     yield from move_problems(report)
     yield from transaction_problems(report)
+    yield from outcome_problems(report)
     yield from difference_problems(report)
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
@@ -468,6 +474,23 @@ def transaction_problems(report: ClusterReport) -> Iterator[Problem]:
         keep = "1 part of a transaction keeps" if count == 1 else f"{count} parts of transactions keep"
         waits = f"the oldest, in partition {oldest.oldest_partition}, waits for partition {oldest.oldest_home}"
         yield DEGRADED, "TRANSACTIONS_STUCK", f"{keep} keys locked: {waits}"
+
+
+def outcome_problems(report: ClusterReport) -> Iterator[Problem]:
+    """Tables of outcomes that are nearly full. Each node reports the fullest among the partitions that it leads."""
+    ratios = {
+        each.fullest_outcomes_partition: each.fullest_outcomes_ratio
+        for each in report.descriptions.values()
+        if each.fullest_outcomes_ratio >= NEARLY_FULL_RATIO
+    }
+    if not ratios:
+        return
+    health = DEGRADED if max(ratios.values()) >= OUTCOMES_DEGRADED_RATIO else HEALTHY
+    shown = listed([f"partition {partition} ({ratio:.0%})" for partition, ratio in sorted(ratios.items())])
+    message = f"writes may fail with DEDUPE_FULL, because the table of request outcomes is nearly full in {shown}"
+    if report.topology.feature_level < OUTCOME_SWEEPS_LEVEL:
+        message += f". It is larger from feature level {OUTCOME_SWEEPS_LEVEL}"
+    yield health, "OUTCOMES_NEARLY_FULL", message
 
 
 def difference_problems(report: ClusterReport) -> Iterator[Problem]:

@@ -144,7 +144,7 @@ def must_fit_above_reserve(encoded: bytes) -> bool:
 
 def is_upkeep(command: ParsedCommand) -> bool:
     """Whether nodes send the command at their own pace, for example to release locks or to expire records."""
-    if command.index_command is not None or command.backup_command is not None:
+    if command.index_command is not None or command.backup_command is not None or command.is_outcome_sweep:
         return True
     if command.step is not None:
         return command.is_resolve

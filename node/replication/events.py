@@ -89,6 +89,14 @@ class LinkFoundSlow:
 
 
 @dataclass(frozen=True, slots=True)
+class OutcomeTableNearlyFull:
+    """A partition that this node leads uses this much of its table of outcomes, and may soon refuse writes."""
+
+    group: int
+    used_ratio: float
+
+
+@dataclass(frozen=True, slots=True)
 class QuorumContactChanged:
     """This node has lost or regained contact with a quorum (`Liveness.is_cut_off`)."""
 
@@ -99,6 +107,7 @@ GroupsEvent: TypeAlias = (
     DiskHealthChanged
     | QuorumContactChanged
     | LinkFoundSlow
+    | OutcomeTableNearlyFull
     | TransactionsPending
     | ClaimsStored
     | LeaderChanged

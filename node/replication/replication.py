@@ -17,6 +17,7 @@ from ...ring.feature_levels import (
     CLOCK_READINGS_LEVEL,
     DIVIDED_ENTRIES_LEVEL,
     DIVIDED_RANGES_LEVEL,
+    OUTCOME_SWEEPS_LEVEL,
     POSTPONED_ROWS_LEVEL,
     PRECISE_CONFLICTS_LEVEL,
 )
@@ -66,6 +67,7 @@ from .liveness import Liveness
 from .log_clocks import LogClocks
 from .long_logs import LongLogs
 from .membership_change import MembershipChanges
+from .outcome_sweeper import OutcomeSweeper
 from .pacer import Pacer
 from .pending import (
     BACKLOG_BYTES_MIN,
@@ -254,6 +256,7 @@ class Replication:
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
         )
         self._expiry = RecordExpiry(engine=engine, replica_set=replica_set, proposals=self.proposals)
+        self._outcome_sweeper = OutcomeSweeper(replica_set=replica_set, proposals=self.proposals, publish=publish)
 
     def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:
         return Replica(
@@ -274,6 +277,7 @@ class Replication:
         self.proposals.preparer.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
         self.log_clocks.is_enabled = level >= CLOCK_READINGS_LEVEL
         self._expiry.must_log_time = level < CLOCK_READINGS_LEVEL
+        self._outcome_sweeper.is_enabled = level >= OUTCOME_SWEEPS_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""
@@ -346,6 +350,7 @@ class Replication:
             self._expiry.tick(now, self.admission.pending_commands)
             self.log_clocks.tick(now)
             self.instant_sweeper.tick(now)
+            self._outcome_sweeper.tick(now, self.admission.pending_commands)
             self._tick_transactions(now)
             self._tick_congestion(now - due_at, now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):

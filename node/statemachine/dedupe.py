@@ -10,6 +10,10 @@ A request belongs to its user, but its attempts may not all say so: one can pass
 level 2 or the first user yet. So the first outcome under a request_id has a key without the user, where all attempts
 find it. Only if that one names *another* user, a user's outcome gets a private key. An attempt without a user is
 applied only if the first key is free, and after that no attempt gets a private key. So none is applied under both.
+
+Each log entry evicts a few more expired records than it adds. That keeps up with steady writes, but leaves the records
+of a burst behind. So the leader also proposes *sweeps* (replication/outcome_sweeper.py), which evict more. The first
+sweep also raises the limits of the table: a command must do that, so that all replicas do it at the same entry.
 """
 
 from collections.abc import Iterator
@@ -34,7 +38,17 @@ Clients know log times that a new leader lacks, so it must exceed the interval o
 
 DEDUPE_RECORDS_MAX = 1_000_000
 DEDUPE_BYTES_MAX = 256 * MIB
-"""The size of a group's table. Most records take about 100 bytes on disk. Only those with an owner count as bytes."""
+"""The size of a table before its first sweep. Most records take about 100 bytes on disk. Only those with an owner
+count as bytes."""
+
+LARGE_RECORDS_FACTOR = 12
+LARGE_BYTES_FACTOR = 4
+"""By how much the first sweep raises these limits. A write with only an id stores an outcome for up to 6 minutes and a
+note for up to 11, so 5,000 of them per second keep 5.1 million records. With the longest id and user name these have
+about 740 MB, which fits into one user's share. Raising them costs disk space, but no memory."""
+
+NEARLY_FULL_RATIO = 0.5
+"""From this `used_ratio` on, a user whose outcomes keep rows can be refused. Operators get a warning."""
 
 SHARE_FACTOR = 3
 """A user may hold this multiple of what is still free. So one user gets three quarters, and leaves room for others.
@@ -46,6 +60,7 @@ READ_ONLY_KEPT_BYTES_MAX = KIB
 MINUTE_MS = 60_000
 EVICTIONS_PER_COMMAND = 2
 EVICTIONS_PER_ENTRY = 16
+EVICTIONS_PER_SWEEP = 512
 EVICTED_BYTES_MAX = 4 * MIB
 """Ends a scan for records to evict, once the table has records with an owner."""
 
@@ -71,8 +86,8 @@ class DedupeTable:
     def __init__(self, *, group: int, state: GroupState, records_max: int, bytes_max: int) -> None:
         self._group = group
         self._state = state
-        self._records_max = records_max
-        self._bytes_max = bytes_max
+        self._small_limits = records_max, bytes_max
+        self._large_limits = records_max * LARGE_RECORDS_FACTOR, bytes_max * LARGE_BYTES_FACTOR
         self._share_prefix = dedupe_key(group, SHARES_MINUTE, b"")
         self._oldest_minute = 0  # no record has an earlier minute; only used to skip scans
         self._oldest = {0: prefix(Kind.DEDUPE, group), PRIVATE_MINUTES: dedupe_key(group, PRIVATE_MINUTES, b"")}
@@ -83,7 +98,11 @@ class DedupeTable:
     @property
     def used_ratio(self) -> float:
         """How full the table is, by the limit that is nearer."""
-        return max(self._state.dedupe_records / self._records_max, self._state.dedupe_bytes / self._bytes_max)
+        return self._ratio_of(Share(self._state.dedupe_records, self._state.dedupe_bytes))
+
+    def _ratio_of(self, share: Share) -> float:
+        records_max, bytes_max = self._large_limits if self._state.has_large_dedupe_table else self._small_limits
+        return max(share.records / records_max, share.size / bytes_max)
 
     def largest_user(self, reader: Reader) -> str:
         """The user with the largest share, for operators. Empty if no user has one."""
@@ -91,10 +110,10 @@ class DedupeTable:
         ratios = {b"": 0.0}
         for key, stored in reader.scan(self._share_prefix, end, limit=SHARES_PER_SCAN_MAX):
             try:
-                records, size = decode_share(verify_checksum(stored))
+                share = decode_share(verify_checksum(stored))
             except (Damaged, ValueError):
                 continue  # reported by the scrub, and by the user's next command
-            ratios[key.removeprefix(self._share_prefix)] = max(records / self._records_max, size / self._bytes_max)
+            ratios[key.removeprefix(self._share_prefix)] = self._ratio_of(share)
         return max(ratios, key=ratios.__getitem__).decode(errors="replace")
 
     def first_key(self, command: ParsedCommand) -> bytes:
@@ -183,13 +202,34 @@ class DedupeTable:
         """Delete some of the records whose whole anchor minute is outside of the window.
 
         Deletes more records than `commands` can add, which is an outcome and a note each, but a limited number, so that
-        no entry takes long. The scan starts after the records deleted last, because RocksDB is slow on ranges of
-        deleted rows until it compacts them.
+        no entry takes long.
         """
-        end_minute = max(0, self._state.log_time_ms - DEDUPE_WINDOW_MS) // MINUTE_MS
-        if self._oldest_minute >= end_minute:
-            return
-        slice_max = EVICTIONS_PER_COMMAND * commands + EVICTIONS_PER_ENTRY
+        if self._oldest_minute < (end_minute := first_kept_minute(self._state.log_time_ms)):
+            self._evict_before(end_minute, EVICTIONS_PER_COMMAND * commands + EVICTIONS_PER_ENTRY, staged)
+
+    def sweep(self, staged: StagedBatch) -> None:
+        """Apply a sweep: raise the limits if it is the first, and delete expired records."""
+        self._state.has_large_dedupe_table = True
+        if self._oldest_minute < (end_minute := first_kept_minute(self._state.log_time_ms)):
+            self._evict_before(end_minute, EVICTIONS_PER_SWEEP, staged)
+
+    def has_backlog(self, reader: Reader, log_time_ms: int) -> bool:
+        """Whether more records have expired by this log time than the next entry would evict anyway."""
+        end_minute = first_kept_minute(log_time_ms)
+        if self._oldest_minute >= end_minute or self._state.dedupe_records <= EVICTIONS_PER_ENTRY:
+            return False
+        expired: list[Row] = []
+        for offset, start in self._oldest.items():
+            end = dedupe_key(self._group, offset + end_minute, b"")
+            expired += reader.scan(start, end, limit=EVICTIONS_PER_ENTRY + 1, bytes_max=EVICTED_BYTES_MAX)
+        return len(expired) > EVICTIONS_PER_ENTRY or sum(len(stored) for _, stored in expired) >= EVICTED_BYTES_MAX
+
+    def _evict_before(self, end_minute: int, slice_max: int, staged: StagedBatch) -> None:
+        """Delete up to `slice_max` of the oldest records before a minute.
+
+        The scan starts after the records deleted last, because RocksDB is slow on ranges of deleted rows until it
+        compacts them.
+        """
         rows = list(self._take_oldest(end_minute, slice_max, staged))
         if len(rows) > self._state.dedupe_records:
             raise Damaged("the group has more stored outcomes than its state says")
@@ -222,7 +262,8 @@ class DedupeTable:
 
     def _has_room(self, command: ParsedCommand, staged: StagedBatch) -> bool:
         state, owner = self._state, command.owner
-        free_records, free_bytes = self._records_max - state.dedupe_records, self._bytes_max - state.dedupe_bytes
+        records_max, bytes_max = self._large_limits if state.has_large_dedupe_table else self._small_limits
+        free_records, free_bytes = records_max - state.dedupe_records, bytes_max - state.dedupe_bytes
         if owner is None:
             return free_records > 0
         records, size = self._share(owner, staged) if owner else (0, state.dedupe_bytes)
@@ -259,6 +300,15 @@ class DedupeTable:
 
     def _refusal(self, verdict: Verdict) -> bytes:
         return encode_outcome(verdict, self._state.log_time_ms)
+
+
+def first_kept_minute(log_time_ms: int) -> int:
+    """The earliest anchor minute whose records must be kept at this log time.
+
+    >>> first_kept_minute(359_999), first_kept_minute(360_000)
+    (0, 1)
+    """
+    return max(0, log_time_ms - DEDUPE_WINDOW_MS) // MINUTE_MS
 
 
 def storable(outcome: bytes, command: ParsedCommand) -> bytes:

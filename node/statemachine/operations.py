@@ -55,14 +55,17 @@ PATCHING = 7
 STEP = 10
 ANCHORING_MUTATE = 11
 ANCHORING_PATCHING = 12
-"""The kinds of commands, besides INDEX_COMMAND and BACKUP_COMMAND. Never reuse a value. PATCHING is an OWNED_MUTATE
+"""The kinds of commands, besides the three _UPKEEP_KINDS below. Never reuse a value. PATCHING is an OWNED_MUTATE
 that may have patches, so that no other command is searched for them. The two ANCHORING kinds are an OWNED_MUTATE and a
 PATCHING that find the anchor of their request themselves (anchor_notes.py)."""
 
-LEADER_KINDS = (bytes([WRAPPED]), INDEX_COMMAND, BACKUP_COMMAND)
-"""The first bytes of the commands that only the leader of their group makes."""
+OUTCOME_SWEEP = bytes([13])
+"""The whole command that sweeps the table of outcomes (dedupe.py). From feature level 8 on."""
 
-_MESSAGE_KINDS = (INDEX_COMMAND, BACKUP_COMMAND)
+_UPKEEP_KINDS = (INDEX_COMMAND, BACKUP_COMMAND, OUTCOME_SWEEP)
+
+LEADER_KINDS = (bytes([WRAPPED]), *_UPKEEP_KINDS)
+"""The first bytes of the commands that only the leader of their group makes."""
 
 ENTRIES = 1
 REFUSAL = 2
@@ -329,6 +332,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     step: TransactionStep | None = None
     logged: bytes = b""
     step_kind: str = ""
+    is_outcome_sweep: bool = False
 
     @property
     def operation_count(self) -> int:
@@ -341,8 +345,8 @@ def parse_command(encoded: bytes) -> ParsedCommand:
     Leaders call it before they append the command of another node, because a command in the log that can't be parsed
     stops every replica.
     """
-    if encoded[:1] in _MESSAGE_KINDS:
-        return _parse_message(encoded)
+    if encoded[:1] in _UPKEEP_KINDS:
+        return _parse_upkeep(encoded)
     logged, stamp, additions, predecessor, step = encoded, 0, b"", None, None
     has_precise_conflicts = False
     try:
@@ -403,8 +407,12 @@ def _with_step(command: ParsedCommand, encoded_step: bytes, logged: bytes) -> Pa
     return msgspec.structs.replace(command, step=step, step_kind=kind, logged=logged, fingerprint=fingerprint)
 
 
-def _parse_message(encoded: bytes) -> ParsedCommand:
-    """A command that is a protobuf message. Raises UnknownCommand."""
+def _parse_upkeep(encoded: bytes) -> ParsedCommand:
+    """A command that belongs to no request, and so has no stored outcome. Raises UnknownCommand."""
+    if encoded[:1] == OUTCOME_SWEEP:
+        if encoded != OUTCOME_SWEEP:
+            raise UnknownCommand("the sweep has parts that this version does not know")
+        return ParsedCommand(b"", 0, (), bytes(8), is_resolve=False, is_outcome_sweep=True)
     if encoded[:1] == BACKUP_COMMAND:
         return ParsedCommand(b"", 0, (), bytes(8), is_resolve=False, backup_command=parse_backup_command(encoded))
     parsed = parse_index_command(encoded)

@@ -264,12 +264,15 @@ class RecordStateMachine:
 
     def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
-        # A write is none of these three kinds. They can be repeated without harm, so they need no lookup.
+        # A write is none of these four kinds. They can be repeated without harm, so they need no lookup.
         if command.index_command is not None:
             self.indexes.apply(command.index_command, staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
             return self._apply_for_backup(command.backup_command, staged)
+        if command.is_outcome_sweep:
+            self.dedupe.sweep(staged)
+            return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer  # only a new "prepare" or "decide" has no answer yet, and goes on like a write
 

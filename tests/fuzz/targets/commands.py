@@ -19,6 +19,7 @@ from ringhold.node.statemachine.operations import (
     KEEP_ELASTIC_HISTORY,
     KEEP_HISTORY,
     NOTE,
+    OUTCOME_SWEEP,
     READ,
     TRANSACT,
     Command,
@@ -79,6 +80,8 @@ def command(choices: Choices) -> bytes:
     owner = OWNERS[kind // 8 % len(OWNERS)]
     is_resolve, finds_anchor = kind % 8 == 7, kind % 8 == 6
     encoded = Command(request_id, anchor_ms, operations, 0, is_resolve, owner, finds_anchor=finds_anchor).encode()
+    if kind == 0xFD:
+        encoded = OUTCOME_SWEEP
     if choices.byte() % 4 != 3:
         return encoded
     at = choices.number(16) % (len(encoded) + 1)

@@ -24,7 +24,7 @@ from ringhold.node.peers import links
 from ringhold.node.query.execution import counts
 from ringhold.node.query.leader import kept_views, local_query, sorting
 from ringhold.node.reading import aggregates, continued_counts, filtered_queries
-from ringhold.node.replication import expiry, lock_queues
+from ringhold.node.replication import expiry, lock_queues, outcome_sweeper
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.router import ordered_commands, router
 from ringhold.node.runtime import slices
@@ -197,6 +197,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, key_pages, restoring, expiry),
             *constants("ORDERED_COMMANDS_MAX", 2, ordered_commands),
             *constants("COMMANDS_PER_REQUEST_MAX", 2, router),
+            *constants("ENLARGE_FROM_RATIO", 0, outcome_sweeper),
         ],
     ),
     "patch_budget": Limit(

@@ -205,8 +205,8 @@ def needed_level(group: int, command: bytes) -> int:
             return 4
         return 3 if any(entry.token_id or entry.has_failed for entry in entries) else 2
     parsed = parse_command(command)
-    if parsed.finds_anchor:
-        return 7
+    if parsed.is_outcome_sweep or parsed.finds_anchor:
+        return 8 if parsed.is_outcome_sweep else 7
     if parsed.step is not None:
         if parsed.step.prepare.is_ordered_early:
             return 6

@@ -237,7 +237,7 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataDirectory) -> Non
     path = folder.path / "identity.json"
     document = json.loads(path.read_text())
     assert document["format"] == 3
-    assert folder.pin_level(7).format == 8
-    path.write_text(json.dumps(document | {"format": 9}))
-    with pytest.raises(FolderError, match=r"has storage format 9.*Start it with the newer release"):
+    assert folder.pin_level(8).format == 9
+    path.write_text(json.dumps(document | {"format": 10}))
+    with pytest.raises(FolderError, match=r"has storage format 10.*Start it with the newer release"):
         folder.identity()

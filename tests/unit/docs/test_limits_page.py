@@ -101,7 +101,12 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "without a leader": [positions.UNANSWERED_S_MAX],
     "Unread watch": [watch_call.WATCH_UNREAD_S_MAX],
     "Time to retry": [dedupe.DEDUPE_WINDOW_MS],
-    "Stored outcomes": [dedupe.DEDUPE_RECORDS_MAX, dedupe.DEDUPE_BYTES_MAX],
+    "Stored outcomes": [
+        dedupe.DEDUPE_RECORDS_MAX * dedupe.LARGE_RECORDS_FACTOR,
+        dedupe.DEDUPE_BYTES_MAX * dedupe.LARGE_BYTES_FACTOR,
+        dedupe.DEDUPE_RECORDS_MAX,
+        dedupe.DEDUPE_BYTES_MAX,
+    ],
     "Partitions per cluster": [hashing.PARTITIONS_MAX],
     "Topology size": [topology.TOPOLOGY_BYTES_MAX],
     "Replication factor": [topology.REPLICATION_FACTOR_MAX],

@@ -11,10 +11,19 @@ from ringhold.api.limits import KIB
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.statemachine.dedupe import (
+    DEDUPE_BYTES_MAX,
+    DEDUPE_RECORDS_MAX,
+    DEDUPE_WINDOW_MS,
+    EVICTIONS_PER_ENTRY,
+    LARGE_RECORDS_FACTOR,
+    MINUTE_MS,
+    NEARLY_FULL_RATIO,
+)
 from ringhold.node.statemachine.encoding import Outcome, Verdict, decode_row
 from ringhold.node.statemachine.operations import (
     KEEP_HISTORY,
+    OUTCOME_SWEEP,
     READ,
     Command,
     encode_delete,
@@ -180,6 +189,51 @@ def test_a_scrub_reads_owned_outcomes_and_shares(damaged: int, what: str) -> Non
     steps = steps_of(check_group, engine, Sweep(GROUP))
     (finding,) = [finding for step in steps for finding in step.findings]
     assert finding.description.startswith(what)
+
+
+def test_a_sweep_enlarges_a_full_table_and_keeps_its_outcomes() -> None:
+    group = Group(records_max=8)
+    assert fill(group, ANN, ADD) == 6
+    assert group.apply(OUTCOME_SWEEP)[0].verdict is Verdict.APPLIED
+    assert fill(group, ANN, ADD) == 6 * LARGE_RECORDS_FACTOR
+    assert group.row(b"n").value == b"%d" % (6 * LARGE_RECORDS_FACTOR), "the first six were not applied again"
+    assert run(group, BOB, ADD).verdict is Verdict.APPLIED
+
+
+def test_a_sweep_deletes_only_expired_outcomes_and_stores_none() -> None:
+    """Bob's outcomes have private keys."""
+    group = Group()
+    for number, user in product(range(2 * EVICTIONS_PER_ENTRY), (ANN, BOB)):
+        run(group, user, ADD, b"%d" % number)
+    table, stored = group.state_machine.dedupe, group.dedupe_keys()
+
+    group.log_time_ms += DEDUPE_WINDOW_MS + MINUTE_MS - 1
+    assert not table.has_backlog(group.rows, group.log_time_ms)
+    group.apply(OUTCOME_SWEEP)
+    assert group.dedupe_keys() == stored
+
+    group.log_time_ms += 1
+    assert table.has_backlog(group.rows, group.log_time_ms)
+    group.apply(OUTCOME_SWEEP)
+    assert (group.dedupe_keys(), table.used_ratio) == ([], 0)
+
+
+def test_a_sweep_with_more_bytes_is_of_a_later_release() -> None:
+    with pytest.raises(UnknownCommand):
+        parse_command(OUTCOME_SWEEP + b"\x00")
+
+
+@pytest.mark.parametrize(
+    ("user", "request_id", "ratio_max"), [(ANN, bytes(16), NEARLY_FULL_RATIO), (b"u" * 64, bytes(64), 0.75)]
+)
+def test_one_user_has_room_for_5000_writes_per_second(user: bytes, request_id: bytes, ratio_max: float) -> None:
+    """An outcome stays for 6 minutes and its note for 11. Usual ids cause no warning, and the longest no refusal."""
+    group = Group(DEDUPE_RECORDS_MAX, DEDUPE_BYTES_MAX)
+    group.apply(OUTCOME_SWEEP, Command(request_id, START_MS, ADD, owner=user, finds_anchor=True).encode())
+    outcome, note, _share = (len(key) + len(group.rows.rows[key]) for key in group.dedupe_keys())
+    state = group.state_machine.state
+    state.dedupe_records, state.dedupe_bytes = 5_000 * 60 * (6 + 11), 5_000 * 60 * (6 * outcome + 11 * note)
+    assert group.state_machine.dedupe.used_ratio < ratio_max
 
 
 def test_the_format_of_owners_never_changes() -> None:

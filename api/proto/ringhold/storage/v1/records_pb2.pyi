@@ -79,7 +79,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "has_large_dedupe_table", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -104,6 +104,7 @@ class GroupState(_message.Message):
     HISTORY_EXCESS_UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     UNFINISHED_FIELD_NUMBER: _ClassVar[int]
     DEDUPE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HAS_LARGE_DEDUPE_TABLE_FIELD_NUMBER: _ClassVar[int]
     CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
     CATALOG_STAMP_FIELD_NUMBER: _ClassVar[int]
     HAS_UNFINISHED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -146,6 +147,7 @@ class GroupState(_message.Message):
     history_excess_until_ms: int
     unfinished: UnfinishedEntry
     dedupe_bytes: int
+    has_large_dedupe_table: bool
     catalogs_adopted: int
     catalog_stamp: int
     has_unfinished_index: bool
@@ -172,7 +174,7 @@ class GroupState(_message.Message):
     nesting_survey: GroupState.Survey
     nested_indexes: _containers.RepeatedScalarFieldContainer[int]
     gapless_indexes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., has_large_dedupe_table: bool = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")

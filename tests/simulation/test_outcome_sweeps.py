@@ -1,0 +1,109 @@
+"""A hot key does not fill its partition's table of outcomes, and an idle table empties."""
+
+import asyncio
+
+import pytest
+from simulation.world.healing_cluster import HealingCluster, run
+from support.virtual_time import pass_time
+
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import CLUSTER_HEALTH_DEGRADED, CLUSTER_HEALTH_HEALTHY
+from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest
+from ringhold.node.statemachine import dedupe
+from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.ring.feature_levels import OUTCOME_SWEEPS_LEVEL
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition
+
+pytestmark = pytest.mark.long
+
+KEY = b"visits"
+RECORDS_MAX = 40
+"""Each write stores an outcome and a note."""
+
+
+@pytest.fixture(autouse=True)
+def small_tables(monkeypatch) -> None:
+    monkeypatch.setitem(RecordStateMachine.__init__.__kwdefaults__, "dedupe_records_max", RECORDS_MAX)
+    monkeypatch.setattr(dedupe, "EVICTIONS_PER_SWEEP", 8)
+
+
+async def increment(cluster: HealingCluster, numbers: range) -> list[int | str]:
+    """The new count, or the reason of the error, of one increment with each number as its ID."""
+
+    async def call(number: int) -> int | str:
+        request = IncrementRequest(key=KEY, delta=1, request_id=b"%d" % number)
+        try:
+            return (await cluster.call_through(cluster.machine(cluster.survivor), request, 3)).number
+        except RingholdError as error:
+            return error.reason
+
+    return await asyncio.gather(*map(call, numbers))
+
+
+def hot_group(cluster: HealingCluster) -> int:
+    return group_of_partition(partition_of(KEY, cluster.topology.partitions))
+
+
+def stored_outcomes(cluster: HealingCluster) -> set[int]:
+    running = (each.node for each in cluster.machines if each.is_up)
+    return {node.groups.state_machine(hot_group(cluster)).state.dedupe_records for node in running}
+
+
+async def health(cluster: HealingCluster) -> tuple[int, list[str]]:
+    await pass_time(1)
+    status = await cluster.status()
+    return status.health, [each.reason for each in status.problems]
+
+
+def warnings_logged(cluster: HealingCluster) -> int:
+    return sum("outcomes_nearly_full" in line for line in cluster.simulator.trace.lines)
+
+
+def test_a_table_grows_with_a_hot_key_and_empties_under_another_leader() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await increment(cluster, range(5))
+        await pass_time(1)
+        counts = await increment(cluster, range(5, 60))
+        assert sorted(counts) == list(range(6, 61))
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
+        assert warnings_logged(cluster) == 0
+
+        cluster.kill(next(each.name for each in cluster.machines if each.node.groups.is_leader(hot_group(cluster))))
+        await pass_time(3)
+        assert await increment(cluster, range(5, 60)) == counts, "retries find their outcomes"
+        assert stored_outcomes(cluster) == {120}
+
+        for machine in cluster.machines:
+            machine.clock.suspend(12 * 60)
+        await pass_time(8)
+        (left,) = stored_outcomes(cluster)
+        assert left <= dedupe.EVICTIONS_PER_ENTRY, "the next empty entry evicts the rest"
+
+    run(scenario, 3)
+
+
+def test_a_table_that_fills_up_is_reported_until_the_feature_level_is_raised() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        releases = cluster.machines[0].environment.releases
+        releases.choose = lambda _: OUTCOME_SWEEPS_LEVEL - 1
+        await cluster.start(heal_after_s=0)
+        await increment(cluster, range(9))
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
+        await increment(cluster, range(9, 10))
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"])
+        assert "DEDUPE_FULL" in await increment(cluster, range(10, 25))
+        assert await health(cluster) == (CLUSTER_HEALTH_DEGRADED, ["OUTCOMES_NEARLY_FULL"])
+        assert warnings_logged(cluster) == 1
+
+        releases.choose = lambda _: FEATURE_LEVEL
+        for machine in cluster.machines:
+            await machine.stop()
+            machine.boot()
+        await cluster.simulator.wait_until_healthy()
+        await cluster.change(raise_feature_level=True)
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
+        assert sorted(await increment(cluster, range(25))) == list(range(1, 26))
+
+    run(scenario, 3)
