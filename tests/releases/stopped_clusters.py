@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.nodes import NodeProcess, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, RELEASE_0_7
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -35,6 +35,7 @@ FIXTURE_NAMES = {
     FORMAT_6: "format-6",
     FORMAT_7: "format-7",
     RELEASE_0_7: "release-0.7",
+    FORMAT_8: "format-8",
 }
 """Only the first release with a storage format is named after it."""
 

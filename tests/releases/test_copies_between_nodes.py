@@ -11,7 +11,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import FORMAT_4, FORMAT_5, RELEASE_0_7
+from support.releases import FORMAT_4, FORMAT_5, FORMAT_8
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -76,8 +76,8 @@ def check_copy(source, target, records):
 @pytest.mark.parametrize(
     "releases",
     [
-        pytest.param((RELEASE_0_7, None), id="from"),
-        pytest.param((None, RELEASE_0_7), id="to", marks=pytest.mark.exhaustive),
+        pytest.param((FORMAT_8, None), id="from"),
+        pytest.param((None, FORMAT_8), id="to", marks=pytest.mark.exhaustive),
         pytest.param((FORMAT_4, None), id="from-format-4", marks=pytest.mark.exhaustive),
         pytest.param((None, FORMAT_4), id="to-format-4", marks=pytest.mark.exhaustive),
         pytest.param((FORMAT_5, None), id="from-format-5", marks=pytest.mark.exhaustive),

@@ -1,4 +1,4 @@
-"""Local directories of 0.5.0, 0.6.0 and 0.7.0."""
+"""Local directories of every release since 0.5.0."""
 
 import json
 import time
@@ -9,7 +9,7 @@ from releases.local_directory import TTL_S, fixture_path
 from releases.stopped_clusters import unpack
 from releases.upgraded_folders import topology_of
 from support.nodes import run_ringhold
-from support.releases import FORMAT_6, FORMAT_7, RELEASE_0_7
+from support.releases import FORMAT_6, FORMAT_7, FORMAT_8, RELEASE_0_7
 
 from ringhold import Client
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -34,16 +34,21 @@ def test_a_directory_of_0_5_opens_with_all_data_at_the_current_feature_level(tmp
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    "release", [pytest.param(FORMAT_7, marks=pytest.mark.exhaustive), RELEASE_0_7], ids=["0.6.0", "0.7.0"]
+    ("release", "level"),
+    [
+        pytest.param(FORMAT_7, 6, marks=pytest.mark.exhaustive, id="0.6.0"),
+        pytest.param(RELEASE_0_7, 6, marks=pytest.mark.exhaustive, id="0.7.0"),
+        pytest.param(FORMAT_8, 7, id="0.8.0"),
+    ],
 )
-def test_a_later_directory_opens_with_all_data_before_and_after_its_level_is_raised(release, tmp_path: Path) -> None:
+def test_a_later_directory_opens_with_all_data_before_and_after_its_level_is_raised(release, level, tmp_path):
     """A command keeps the level, and `Client.local` raises it. The TTLs have counted down since it was written."""
     unpack(fixture_path(release), tmp_path)
     scanned = run_ringhold("scan", "--prefix", "note/", "-o", "json", "--local", str(tmp_path))
     assert scanned.returncode == 0, scanned.stderr
     notes = [json.loads(json.loads(line)["value"]) for line in scanned.stdout.splitlines()]
     assert notes == [{"topic": "opera"}] * 2 + [{"topic": "jazz"}] * 8
-    assert topology_of(tmp_path, "sqlite").feature_level == 6
+    assert topology_of(tmp_path, "sqlite").feature_level == level
     with Client.local(tmp_path, timeout=60) as client:
         check_notes(client)
         record = client.get("written_at")

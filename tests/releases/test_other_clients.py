@@ -12,7 +12,7 @@ from releases.every_operation import LEVELS, WORKS
 from support.backups import assert_same_records, fill, index_contents
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, RELEASE_0_7
 from surface import facts, outputs
 from surface.__main__ import described_by
 
@@ -21,7 +21,17 @@ from ringhold.api.backup import BackupDestination, create_backup
 
 pytestmark = pytest.mark.long
 
-LEVEL_OF = {FORMAT_1: 0, FORMAT_2: 1, FORMAT_3: 2, FORMAT_4: 3, FORMAT_5: 4, FORMAT_6: 5, FORMAT_7: 6, RELEASE_0_7: 6}
+LEVEL_OF = {
+    FORMAT_1: 0,
+    FORMAT_2: 1,
+    FORMAT_3: 2,
+    FORMAT_4: 3,
+    FORMAT_5: 4,
+    FORMAT_6: 5,
+    FORMAT_7: 6,
+    RELEASE_0_7: 6,
+    FORMAT_8: 7,
+}
 LATER_COMMANDS = (
     "set document '{\"n\": 1}'",
     "patch document '{\"n\": 2}'",
@@ -36,7 +46,7 @@ LATER_COMMANDS = (
 )
 """The commands of feature level 2, which `outputs.COMMANDS` lacks."""
 
-NOT_IN_CI = {FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7}
+NOT_IN_CI = {FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7}
 """CI has time for the oldest release and the previous one. `make release` tests all of them."""
 
 each_release = pytest.mark.parametrize(

@@ -19,7 +19,7 @@ from releases.stopped_clusters import (
 from releases.upgraded_folders import stored_records, topology_of, upgrade
 from support.nodes import run_ringhold, running_nodes, wait_until
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, RELEASE_0_7
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5, FORMAT_6, FORMAT_7, FORMAT_8, RELEASE_0_7
 
 from ringhold import DuplicateValue, RequestOutcome, RingholdError
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -93,8 +93,10 @@ def test_format_2_is_served(source, engine, tmp_path):
         stored(FORMAT_6, 5, "sqlite", pytest.mark.exhaustive),
         stored(FORMAT_7, 6, "rocksdb", pytest.mark.exhaustive),
         stored(FORMAT_7, 6, "sqlite", pytest.mark.exhaustive),
-        stored(RELEASE_0_7, 6, "rocksdb"),
+        stored(RELEASE_0_7, 6, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_7, 6, "sqlite", pytest.mark.long),
+        stored(FORMAT_8, 7, "rocksdb"),
+        stored(FORMAT_8, 7, "sqlite", pytest.mark.long),
     ],
 )
 def test_later_formats_are_served_before_and_after_the_level_is_raised(release, stored_level, source, engine, tmp_path):
@@ -106,7 +108,7 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(release, 
     with running_nodes(nodes), cluster.client(nodes) as client:
         for level in sorted({stored_level, FEATURE_LEVEL}):
             assert client.admin.status().feature_level == level
-            if release == RELEASE_0_7:  # log time stood still in the fixture, so its outcomes have not expired
+            if release in (RELEASE_0_7, FORMAT_8):  # log time stood still in the fixture, so no outcome has expired
                 repeated = increment_with_ids(client, nodes[0].grpc, cluster.notes["tokens"]["root"])
                 assert repeated == cluster.notes["numbers"] == [1] * 16
             cluster.assert_is_served(nodes)

@@ -72,4 +72,6 @@ FORMAT_5 = Release("92a996a7")
 FORMAT_6 = Release("c85c308d")
 FORMAT_7 = Release("08f4f229")
 RELEASE_0_7 = Release("154a3ddc")
-"""The previous release. It has the same storage format and feature level as 0.6.0."""
+"""It has the same storage format and feature level as 0.6.0."""
+FORMAT_8 = Release("03f8cd77")
+"""The previous release, 0.8.0."""

@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_line import runner_for
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, RELEASE_0_7
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_8, RELEASE_0_7
 
 import ringhold
 from ringhold import AsyncClient, Change, Client, ClientConfig, InDoubt, Match, MutationResult, RequestOutcome
@@ -164,6 +164,7 @@ VALUES = """
             "Resolution(Fate.APPLIED, (MutationResult(3, True),))",
         ),
         (FORMAT_2, 'AccessChange(3, ("a",)), Tls("ca.pem"), Role("r"), Increment("k", 2), Between(1, 2)', None),
+        (FORMAT_8, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
         (RELEASE_0_7, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
     ],
 )
