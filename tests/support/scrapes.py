@@ -22,7 +22,7 @@ async def scrape(machine: Machine, calls: CallCounters | None = None) -> str:
         engine=machine.engine,
         rate_limited={},
         calls=calls or CallCounters(UnreadAnswers(1)),
-        admission=Admission(bytes_max=1, clock=clock, idle_s=idle_s),
+        admission=Admission(bytes_max=1, requests_max=1, clock=clock, idle_s=idle_s),
         refused_callers=UnauthenticatedCallers(warn=ignore_log, clock=clock),
         clock=clock,
     )
