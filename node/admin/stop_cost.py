@@ -7,6 +7,7 @@ collects the descriptions and acts on the result.
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from enum import Enum, auto
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
@@ -64,6 +65,76 @@ class Peer:
         return self.has_answered and self.can_vote(group) and group not in self.groups_behind
 
 
+class Verdict(Enum):
+    """What the stop of a machine does to one group."""
+
+    NOT_INVOLVED = auto()
+    """The machine has no replica that can vote."""
+    LOST_ANYWAY = auto()
+    """The group has no quorum even with the machine."""
+    KEEPS_QUORUM = auto()
+    CONTENDED = auto()
+    """The group keeps its quorum only if nodes stay that are checking their own stop at this moment."""
+    NEEDS_MACHINE_FOR_NOW = auto()
+    """The group needs the machine until a missing node works again."""
+    NEEDS_MACHINE = auto()
+    """The group needs the machine, and waiting can't help."""
+
+
+class GroupAtStop:
+    """The replicas of one group, as they would be if a machine stopped. All sets contain the IDs of nodes."""
+
+    def __init__(
+        self,
+        *,
+        group: int,
+        configuration: Configuration,
+        targets: set[str],
+        machine: set[str],
+        peers: Mapping[str, Peer],
+    ) -> None:
+        self._group = group
+        self._configuration = configuration
+        self._targets = targets
+        self._machine = machine
+        self._peers = peers
+        # A stopping node still counts. Otherwise each of two that stop together would leave the warning to the other.
+        self._able = {each for each in configuration.voting_nodes if each in peers and peers[each].can_vote(group)}
+
+    def verdict(self) -> Verdict:
+        if self._able.isdisjoint(self._machine):
+            return Verdict.NOT_INVOLVED
+        if not self._configuration.has_quorum(self._able.__contains__):
+            return Verdict.LOST_ANYWAY
+        staying = self._staying()
+        if not forms_quorum(staying, self._configuration, self._peers):
+            return Verdict.NEEDS_MACHINE_FOR_NOW if self._can_waiting_help() else Verdict.NEEDS_MACHINE
+        checking = {each for each in staying if self._peers[each].is_checking}
+        if checking and not forms_quorum(staying - checking, self._configuration, self._peers):
+            return Verdict.CONTENDED
+        return Verdict.KEEPS_QUORUM
+
+    def missing(self) -> set[str]:
+        """The nodes of other machines that should have a working replica, and have none or can't reach each other."""
+        staying = self._staying()
+        expected = {*self._configuration.voting_nodes, *self._targets} - self._machine
+        unconnected = {one for one in staying for other in staying if not are_connected(one, other, self._peers)}
+        return (expected - staying) | unconnected
+
+    def _able_if_machine_stays(self) -> set[str]:
+        """The voters that are left if the machine waits, even if one of its processes has decided to stop."""
+        return {each for each in self._able if each in self._machine or not self._peers[each].is_stopping}
+
+    def _staying(self) -> set[str]:
+        """The working voters on the other machines, unless they are stopping too."""
+        return working_nodes(self._group, self._able_if_machine_stays(), self._peers) - self._machine
+
+    def _can_waiting_help(self) -> bool:
+        """Whether the group can spare the machine when all is well, and keeps its quorum until then."""
+        can_spare_machine = is_quorum((self._targets - self._machine).__contains__, self._targets)
+        return can_spare_machine and self._configuration.has_quorum(self._able_if_machine_stays().__contains__)
+
+
 def stop_cost(
     topology: Topology, node_id: str, configurations: Mapping[int, Configuration], peers: Mapping[str, Peer]
 ) -> StopCost:
@@ -73,39 +144,35 @@ def stop_cost(
     """
     names = {node.id: node.name for node in topology.nodes}
     machine = {each for each, name in names.items() if first_process_name(name) == first_process_name(names[node_id])}
-    others = {node.id for node in topology.nodes if node.state not in (NodeState.REMOVED, NodeState.VACATED)} - machine
-    if all(peers[each].was_told_to_stop for each in others):
+    members = {node.id for node in topology.nodes if node.state not in (NodeState.REMOVED, NodeState.VACATED)}
+    others = [peers[each] for each in members - machine]
+    if all(peer.was_told_to_stop for peer in others):
         return StopCost()
 
-    # The quorums as they would be if this machine stayed, even if one of its processes has decided to stop.
-    present = {each for each in names if each in machine or not peers[each].is_stopping}
-    checking = {each for each in names if peers[each].is_checking}
-    groups, missing, is_avoidable, is_contended = [], set(), False, False
+    verdicts: list[Verdict] = []
+    needing: list[int] = []
+    missing: set[str] = set()
     for group, configuration in voters_by_group(topology, configurations).items():
-        voters = set(configuration.voting_nodes)
-        # A stopping node still counts. Otherwise each of two that stop together would leave the warning to the other.
-        able = {each for each in voters if each in peers and peers[each].can_vote(group)}
-        if able.isdisjoint(machine) or not configuration.has_quorum(able.__contains__):
-            continue
-        staying = working_nodes(group, able & present, peers) - machine
         targets = set(topology.targets_of(group))
-        can_be_spared = is_quorum((targets - machine).__contains__, targets)
-        if not forms_quorum(staying, configuration, peers):
-            groups.append(group)
-            unconnected = {each for each in staying if not all(are_connected(each, other, peers) for other in staying)}
-            missing |= ((voters | targets) - machine - staying) | unconnected
-            is_avoidable |= can_be_spared and configuration.has_quorum((able & present).__contains__)
-        elif not forms_quorum(staying - checking, configuration, peers):
-            is_contended = True
-    is_another_stopping = any(peers[each].is_stopping for each in others)
-    can_rest_follow = all(peers[each].was_told_to_stop or peers[each].has_answered for each in others)
+        at_stop = GroupAtStop(group=group, configuration=configuration, targets=targets, machine=machine, peers=peers)
+        verdict = at_stop.verdict()
+        verdicts.append(verdict)
+        if verdict in (Verdict.NEEDS_MACHINE, Verdict.NEEDS_MACHINE_FOR_NOW):
+            needing.append(group)
+            missing |= at_stop.missing()
     return StopCost(
-        groups=tuple(groups),
+        groups=tuple(needing),
         missing=tuple(sorted(names.get(each, each) for each in missing)),
-        is_avoidable=is_avoidable,
-        is_contended=is_contended,
-        may_be_whole_cluster=bool(groups) and is_another_stopping and can_rest_follow,
+        is_avoidable=Verdict.NEEDS_MACHINE_FOR_NOW in verdicts,
+        is_contended=Verdict.CONTENDED in verdicts,
+        may_be_whole_cluster=bool(needing) and may_all_be_stopping(others),
     )
+
+
+def may_all_be_stopping(others: Collection[Peer]) -> bool:
+    """Whether one of the nodes is stopping, and each of the rest was told to stop or is there to be told."""
+    is_one_stopping = any(peer.is_stopping for peer in others)
+    return is_one_stopping and all(peer.was_told_to_stop or peer.has_answered for peer in others)
 
 
 def voters_by_group(topology: Topology, configurations: Mapping[int, Configuration]) -> dict[int, Configuration]:
