@@ -1,14 +1,16 @@
 """Counts the matches of an index query or a scan in the groups of one node, and the entries of all indexes.
 
 A count needs no order across groups, so unlike a page (queries.py, which defines the terms) it merges nothing. It reads
-the pairs of one group after the other, until it reaches a limit of the page. Its result says how far each group was
-counted. continued_counts.py keeps a count of several pages correct while writes move records in the index.
+the pairs of one group after the other, chunk by chunk. It tests each chunk, and gives the matches to the group's
+*counter*: `Total`, `ByValue` or `ByIndex`. The page ends when its `Budget` is spent, and its result says how far each
+group was counted. continued_counts.py keeps a count of several pages correct while writes move records in the index.
 """
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from math import ceil
+from typing import NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
@@ -43,7 +45,10 @@ COUNTED_SEEKS_MAX = 16_384
 INDEX_NAMES_PER_PAGE_MAX = 1_000
 """A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
 
-Matching: TypeAlias = Callable[[int, list[bytes], int], Sliced[tuple[list[bytes], list[bytes], int]]]
+Tested: TypeAlias = tuple[list[bytes], list[bytes], int]
+"""The stored keys up to where a test has stopped, those of them that match, and the bytes that it has read."""
+
+Matching: TypeAlias = Callable[[int, list[bytes], int], Sliced[Tested]]
 """Tests the records of stored keys in a group, as `matching_entries` does."""
 
 
@@ -74,6 +79,90 @@ class NodeCounts(NamedTuple):
     examined: int
 
 
+class Budget:
+    """What one page of a count has used, in all its groups together."""
+
+    def __init__(self, pairs_max: int) -> None:
+        self.pairs_left = pairs_max
+        self.names = 0
+        self.tested_bytes = 0
+
+    def spend(self, pairs: int, names: int, tested_bytes: int) -> None:
+        self.pairs_left -= pairs
+        self.names += names
+        self.tested_bytes += tested_bytes
+
+    def is_spent(self) -> bool:
+        return (
+            self.pairs_left == 0
+            or self.names >= INDEX_NAMES_PER_PAGE_MAX
+            or self.tested_bytes >= TESTED_BYTES_PER_PAGE_MAX
+        )
+
+
+class GroupCounter(Protocol):
+    """Adds up the matches of one group."""
+
+    def add(self, keys: list[bytes]) -> int:
+        """Count the stored keys of some matches. Returns how many new names or values they add to the result.
+
+        Raises RowsDamaged if a key can't be read.
+        """
+
+    def result(self, last: bytes = b"") -> GroupCount:
+        """The count so far. `last` is the last examined pair if the group may have more."""
+
+
+class Total:
+    """The number of matches."""
+
+    def __init__(self, group: int) -> None:
+        self._group = group
+        self._matches = 0
+
+    def add(self, keys: list[bytes]) -> int:
+        self._matches += len(keys)
+        return 0
+
+    def result(self, last: bytes = b"") -> GroupCount:
+        return GroupCount(self._group, self._matches, last)
+
+
+class ByValue:
+    """The number of matches, in all and for each value of the counted fields."""
+
+    def __init__(self, spec: QuerySpec, group: int) -> None:
+        self._spec = spec
+        self._group = group
+        self._matches = 0
+        self._values: Counter[bytes] = Counter()
+
+    def add(self, keys: list[bytes]) -> int:
+        known = len(self._values)
+        self._matches += len(keys)
+        self._values.update(counted_values(self._group, keys, self._spec))
+        return len(self._values) - known
+
+    def result(self, last: bytes = b"") -> GroupCount:
+        return GroupCount(self._group, self._matches, last, values=tuple(self._values.items()))
+
+
+class ByIndex:
+    """The number and the size of the entries of each index. It has no total."""
+
+    def __init__(self, group: int) -> None:
+        self._group = group
+        self._indexes: list[IndexCount] = []
+
+    def add(self, keys: list[bytes]) -> int:
+        known = len(self._indexes)
+        self._indexes = sum_indexes([*self._indexes, *entry_sizes(self._group, keys)])
+        return len(self._indexes) - known
+
+    def result(self, last: bytes = b"") -> GroupCount:
+        return GroupCount(self._group, 0, last, indexes=self._indexes or ())
+
+
 def count_in_slices(
     view: EngineView,
     groups: Sequence[int],
@@ -83,51 +172,84 @@ def count_in_slices(
 ) -> Sliced[NodeCounts]:
     """Count the pairs of one group after the other.
 
-    Ends when `matches_max` pairs were examined, or after too many seeks or tested bytes. Later groups have no count.
+    Ends when `matches_max` pairs were examined, or after too many seeks, names or tested bytes. Later groups have no
+    count.
     """
     assert spec.limits.matches_max > 0, "a count of nothing"
     assert matching or spec.test.filter is None, "the filter would be ignored"
-    matching = matching or partial(matching_entries, view, spec, times)
-    skip = spec.source.pair_offset()
-    counts: list[GroupCount] = []
-    left, names_left, tested_bytes = spec.limits.matches_max, INDEX_NAMES_PER_PAGE_MAX, 0
-    pair_work = COUNTED_PAIR_WORK * (
-        4 if spec.result.counted_fields or spec.source.all_indexes or spec.test.hash_tag else 1
-    )
+    test = _test_of(spec, matching or partial(matching_entries, view, spec, times))
+    new_counter = _counter_of(spec)
+    pair_work = _work_per_pair(spec)
     chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.test.where else per_slice(PAIR_WORK)
     parts = spec.source.ranges_in_order() if spec.source.ranges else [spec.source.bounds]
-    for group in groups[: -(-COUNTED_SEEKS_MAX // max(1, len(parts)))]:  # divides, rounding up
-        counted = 0
-        indexes: list[IndexCount] = []
-        values: Counter[bytes] = Counter()
-        for whole in (yield from _occupied_ranges(view, group, spec.source, parts)):
-            remaining = whole
-            while True:
-                chunk = min(left, chunk_max)
-                (keys,) = view.scan_keys([remaining], limit=chunk, reverse=spec.source.descending)
-                is_cut = False
-                if spec.source.all_indexes:
-                    indexes = sum_indexes([*indexes, *entry_sizes(group, keys)])
-                else:
-                    tagged = selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
-                    tested, live, size = yield from matching(group, tagged, tested_bytes)
-                    if is_cut := len(tested) < len(tagged):
-                        keys = keys[: keys.index(tested[-1]) + 1]
-                    counted, tested_bytes = counted + len(live), tested_bytes + size
-                    if spec.result.counted_fields:
-                        values.update(counted_values(group, live, spec))
-                left -= len(keys)
-                has_names_max = len(indexes) + len(values) >= names_left
-                if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
-                    count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
-                    return NodeCounts([*counts, count], spec.limits.matches_max - left)
-                yield (len(keys) + PAIRS_PER_SEEK) * pair_work
-                if len(keys) < chunk:
-                    break
-                remaining = range_after(remaining, keys[-1], spec)
-        counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
-        names_left -= len(indexes) + len(values)
-    return NodeCounts(counts, spec.limits.matches_max - left)
+    groups_max = ceil(COUNTED_SEEKS_MAX / max(1, len(parts)))
+
+    budget = Budget(spec.limits.matches_max)
+    counts: list[GroupCount] = []
+    for group in groups[:groups_max]:
+        counter = new_counter(group)
+        ranges = yield from _occupied_ranges(view, group, spec.source, parts)
+        for chunk in _chunks_of(view, ranges, spec, chunk_max, budget):
+            examined, matches, tested_bytes = yield from test(group, chunk, budget.tested_bytes)
+            new_names = counter.add(matches)
+            budget.spend(len(examined), new_names, tested_bytes)
+            # A page can end only at a pair, because the next one continues after it.
+            if examined and (len(examined) < len(chunk) or budget.is_spent()):
+                counts.append(counter.result(last=examined[-1][spec.source.pair_offset() :]))
+                return NodeCounts(counts, spec.limits.matches_max - budget.pairs_left)
+            yield (len(chunk) + PAIRS_PER_SEEK) * pair_work
+        counts.append(counter.result())
+    return NodeCounts(counts, spec.limits.matches_max - budget.pairs_left)
+
+
+def _counter_of(spec: QuerySpec) -> Callable[[int], GroupCounter]:
+    if spec.source.all_indexes:
+        return ByIndex
+    return partial(ByValue, spec) if spec.result.counted_fields else Total
+
+
+def _work_per_pair(spec: QuerySpec) -> int:
+    looks_into_pairs = spec.result.counted_fields or spec.source.all_indexes or spec.test.hash_tag
+    return 4 * COUNTED_PAIR_WORK if looks_into_pairs else COUNTED_PAIR_WORK
+
+
+def _test_of(spec: QuerySpec, matching: Matching) -> Matching:
+    """The whole test of a chunk. `matching` is the part that reads records."""
+    if spec.source.all_indexes:
+        return _match_all
+    if spec.test.hash_tag or spec.test.key_prefixes:
+        return partial(_match_selected_keys, spec, matching)
+    return matching
+
+
+def _match_all(_group: int, keys: list[bytes], _tested_bytes: int) -> Sliced[Tested]:
+    yield from ()
+    return keys, keys, 0
+
+
+def _match_selected_keys(
+    spec: QuerySpec, matching: Matching, group: int, keys: list[bytes], tested_bytes: int
+) -> Sliced[Tested]:
+    """Test only the records that have the query's prefixes and hash tag. The keys between them count as examined."""
+    selected = selected_by_key(keys, spec.source.pair_offset(), spec)
+    tested, matches, size = yield from matching(group, selected, tested_bytes)
+    examined = keys if len(tested) == len(selected) else keys[: keys.index(tested[-1]) + 1]
+    return examined, matches, size
+
+
+def _chunks_of(
+    view: EngineView, ranges: Iterable[KeyRange], spec: QuerySpec, chunk_max: int, budget: Budget
+) -> Iterator[list[bytes]]:
+    """The stored keys in the ranges, one scan at a time. No chunk exceeds the budget's pairs, and some are empty."""
+    for whole in ranges:
+        remaining = whole
+        while True:
+            limit = min(budget.pairs_left, chunk_max)
+            (keys,) = view.scan_keys([remaining], limit=limit, reverse=spec.source.descending)
+            yield keys
+            if len(keys) < limit:
+                break
+            remaining = range_after(remaining, keys[-1], spec)
 
 
 def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
