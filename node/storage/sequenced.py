@@ -8,12 +8,11 @@ row with the number, which changes with every batch and is read only when the en
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
 from typing import Protocol
 
 from .engine import Engine, EngineView, KeyRange, Row, WriteBatch, rows_within
 from .keyspace import node_key
-from .synced_position import NO_POSITION, EnginePosition, PositionStore
+from .synced_position import EnginePosition, PositionStore
 
 POSITION_KEY = node_key("~batch")
 """The key of the row that stores the encoded EnginePosition. Every batch updates it; scans leave it out.
@@ -48,14 +47,6 @@ class EngineProgress(Protocol):
     @property
     def synced(self) -> EnginePosition:
         """The newest durable position. Every later start has at least this position, unless an old disk is restored."""
-
-
-@dataclass(frozen=True, slots=True)
-class FixedProgress:
-    """The fake of EngineProgress, for engines without sequence numbers."""
-
-    opened: EnginePosition = NO_POSITION
-    synced: EnginePosition = NO_POSITION
 
 
 class SequencedView:

@@ -11,6 +11,7 @@ from simulation.world.loop import Process, SimulationLoop
 from simulation.world.network import Network, NetworkConditions
 from simulation.world.trace import Trace
 from simulation.world.transport import PeerNetwork, SimulatedTransport
+from support.fixed_progress import FixedProgress
 from support.manual_sessions import NoSnapshots
 from support.virtual_time import pass_time, virtual_time
 
@@ -20,7 +21,6 @@ from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers, Session
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.node.storage.sequenced import FixedProgress
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
 
 HEARTBEATS = 200

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from support.events import ignore_level
+from support.fixed_progress import FixedProgress
 from support.gate import Gate
 from support.manual_sessions import RecordingTransport
 from support.node_settings import node_settings
@@ -27,7 +28,6 @@ from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.node.storage.sequenced import FixedProgress
 
 
 @dataclass
