@@ -130,8 +130,8 @@ class StopGuard:
             groups=len(cost.groups),
             missing=listed(cost.missing),
             wait_s_max=round(left_s),
-            reason="this node keeps serving, because its stop would cost a quorum. Bring back the missing nodes, or "
-            "send a second SIGTERM to stop it now",
+            reason="this node keeps serving, because groups would lose quorum without it. Bring back the missing "
+            "nodes, or send a second SIGTERM to stop it now",
         )
 
     def _warn_of_loss(self, cost: StopCost) -> None:
