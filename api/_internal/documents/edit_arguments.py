@@ -13,7 +13,7 @@ from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, python_scalars, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
-from .json_values import digits_of, encode_json, to_json_types
+from .json_values import digits_of, encode_json, stored_form, to_json_types
 from .lists import has_converting, joined
 
 EXAMPLES = {
@@ -83,7 +83,7 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if kind is EditKind.REMOVE_WHERE:
         return to_bytes(name, filter_text(operand))
     if kind in LIST_KINDS:
-        return _list_text(operand, to_json_types)
+        return _list_text(operand, to_json_types if kind is EditKind.REMOVE else stored_form)
     if isinstance(operand, str):
         return encode_json(operand)
     if kind is EditKind.ADD:

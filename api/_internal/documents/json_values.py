@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from ..application_warnings import warn_application
 from ..arguments import encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
 
 
@@ -18,7 +19,14 @@ def to_json_types(value: object) -> Any:
     return msgspec.to_builtins(value, str_keys=True, enc_hook=dumped_model)
 
 
-def encode_json(value: object, form: Callable[[object], Any] = to_json_types) -> bytes:
+def stored_form(value: object) -> Any:
+    """Like `to_json_types`, for a value that will be stored. An operand may well name what is stored already."""
+    if isinstance(value, Decimal) and value.is_nan():
+        warn_application(f'a Decimal is stored as the text "{value}", not as null: use None for a missing value')
+    return to_json_types(value)
+
+
+def encode_json(value: object, form: Callable[[object], Any] = stored_form) -> bytes:
     """Encodes compact JSON. Raises TypeError for an object without a JSON form, and ValueError for such a float."""
     encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
     try:
@@ -31,7 +39,9 @@ def encode_json(value: object, form: Callable[[object], Any] = to_json_types) ->
 def dumped_model(value: Any) -> Any:
     """The form of a value that msgspec does not know. pydantic is not imported: it is no dependency of the client."""
     if isinstance(value, date | time):  # a subclass, as pandas and pendulum have them
-        return value.isoformat()
+        if (text := value.isoformat()) == "NaT":
+            raise ValueError("pandas.NaT has no form in JSON: use None for a missing value")
+        return text
     if isinstance(value, type) or not hasattr(value, "model_dump"):
         return encodable_scalar(value)
     return value.model_dump(mode="json", by_alias=True)

@@ -1,0 +1,31 @@
+"""No marker of a missing value becomes JSON text unnoticed. A filter for null would miss it, and it would sort last."""
+
+from dataclasses import make_dataclass
+from decimal import Decimal
+
+import numpy as np
+import pytest
+
+from ringhold import RingholdWarning
+from ringhold.api.client._core.value_codecs import CODECS
+
+encode = CODECS["json"].encode
+Row = make_dataclass("Row", ["it"])
+
+
+@pytest.mark.long
+def test_the_markers_of_pandas_and_numpy_are_refused():
+    import pandas as pd
+
+    for marker in pd.NaT, pd.NA, np.nan, np.float32("nan"), np.datetime64("NaT", "s"), np.ma.masked:
+        for value in marker, {"it": [marker]}, Row(marker):
+            with pytest.raises((TypeError, ValueError)):
+                encode(value)
+    assert encode(pd.Timestamp("2027-01-02T10:00:00Z")) == b'"2027-01-02T10:00:00+00:00"'
+
+
+def test_a_decimal_nan_gets_a_warning():
+    """It is no error, because `Decimal` reads the text back."""
+    with pytest.warns(RingholdWarning, match="use None"):
+        assert encode([Decimal("NaN")]) == b'["NaN"]'
+    assert encode([Decimal("1.50")]) == b'["1.50"]'
