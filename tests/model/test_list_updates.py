@@ -3,6 +3,7 @@
 import copy
 import dataclasses
 import json
+from collections import Counter
 from itertools import count
 from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
@@ -16,6 +17,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, OnErrorO
 from support.virtual_time import virtual_time
 
 from ringhold import Codec
+from ringhold.api.client._models.cached_strings import replace_cached_strings
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_writes import ModelWriter
 from ringhold.api.client._models.object_snapshots import remembered
@@ -85,11 +87,7 @@ NAMES, RANKS = st.sampled_from(["ann", "bob"]), st.integers(1, 2)
 FAMILIES = [Family(make, **it) for make in (pydantic_model, struct, dataclass) for it in ({}, {"id": uuid4})]
 
 
-def edit_at_random(data, family, holder, originals, loose):
-    """Makes one edit. `originals` gets each copy, by its identity, with the object that it was made from.
-
-    `loose` gets the objects that may lose their tags: those that change lists or are copied, with all that is in them.
-    """
+def edit_at_random(data, family, holder):
     lines, leaves = family.lists(holder)
     group, kind, rest = (leaves, family.leaf, {})
     if not leaves or data.draw(st.booleans()):
@@ -98,8 +96,6 @@ def edit_at_random(data, family, holder, originals, loose):
     actions = ["add", "remove", "move", "rename", "rank", "convert", "reverse", "copy"]
     action = data.draw(st.sampled_from(actions)) if source else "add"
     at, to = data.draw(st.integers(0, max(0, len(source) - 1))), data.draw(st.integers(0, len(target)))
-    is_loosened = action == "copy" or (action == "move" and source is not target)
-    loose += [source[at], *getattr(source[at], "leaves", ())] if is_loosened else []
     if action == "add":  # it resembles the others, but equals none
         text = json.dumps(family.spelled(name=data.draw(NAMES), rank=9, **rest))
         target.insert(to, load_model(kind, text.encode()))
@@ -116,28 +112,26 @@ def edit_at_random(data, family, holder, originals, loose):
     elif action == "reverse":
         source.reverse()
     elif action == "copy":
-        original, source[at] = source[at], changed_copy(source[at], rank=8)
-        originals[id(source[at])] = (source[at], original)
+        source[at] = changed_copy(source[at], rank=8)
 
 
 @pytest.mark.long
 @settings(max_examples=2 * settings().max_examples)
 @given(st.sampled_from(FAMILIES), st.data())
-def test_each_tag_ends_on_its_own_object_or_nowhere(family, data):
-    """A given object keeps its tag within its list, a copy has that of its original or none, and a new one none."""
+def test_each_given_object_keeps_its_tag(family, data):
+    """A given object keeps its tag wherever it moves. test_unknown_fields.py judges copies and new objects."""
     stored = family.drawn_record(data)
     holder = load_model(family.model, stored)
     given_objects = remembered(stored, holder)
+    replace_cached_strings(given_objects)
     elements = family.elements(holder)
-    tags, originals, loose = dict(zip(map(id, elements), family.tags(stored), strict=True)), {}, []
+    tags = dict(zip(map(id, elements), family.tags(stored), strict=True))
     for _ in range(data.draw(st.integers(1, 5))):
-        edit_at_random(data, family, holder, originals, loose)
-    written = ModelWriter(family.model, "refuse").encode_over(stored, holder, given_objects)
-    for element, tag in zip(family.elements(holder), family.tags(written), strict=True):
-        original = element
-        while id(original) in originals:
-            original = originals[id(original)][1]
-        assert tag == tags.get(id(original)) or (tag is None and id(original) in map(id, loose))
+        edit_at_random(data, family, holder)
+    written = ModelWriter(family.model, "allow").encode_over(stored, holder, given_objects)
+    found = dict(zip(map(id, family.elements(holder)), family.tags(written), strict=True))
+    assert all(found[each] == tags[each] for each in found.keys() & tags.keys())
+    assert max(Counter(tag for tag in found.values() if tag is not None).values(), default=1) == 1
 
 
 class Member(BaseModel):
@@ -185,7 +179,7 @@ EXAMPLES = {
     "filtered and invalid": (KnownGrants, lambda it: it[1:], ["bob", "cy"]),
     "emptied": (Grants, lambda _: [], []),
     "all skipped and untouched": (list[OnErrorOmit[int]], lambda it: it, ["ann", "bob", "cy"]),
-    "all skipped and emptied": (list[OnErrorOmit[int]], lambda _: [], []),
+    "all skipped and filtered": (list[OnErrorOmit[int]], lambda _: [], ["ann", "bob", "cy"]),
 }
 
 
@@ -193,6 +187,7 @@ def updated(model, document, change):
     stored = json.dumps(document).encode()
     value = load_model(model, stored)
     given_objects = remembered(stored, value)
+    replace_cached_strings(given_objects)
     change(value)
     return json.loads(ModelWriter(model, "allow").encode_over(stored, value, given_objects))
 
@@ -204,12 +199,12 @@ def test_the_tags_after_an_edit(annotation, edit, tags):
     assert [each.get("tag") for each in result["it"]] == tags
 
 
-def test_an_object_from_another_field_inherits_nothing():
+def test_an_object_from_another_field_brings_its_unknown_fields():
     def swap(club):
         club.former, club.chair = club.chair, club.former
 
     result = updated(create_model("Club", chair=Member, former=Member), {"chair": ANN, "former": BOB}, swap)
-    assert (result["former"].get("tag"), result["chair"].get("tag")) == (None, None)
+    assert (result["former"].get("tag"), result["chair"].get("tag")) == ("ann", "bob")
 
 
 class Club(BaseModel):

@@ -1333,7 +1333,7 @@ class AsyncClient:
         * `model`: a pydantic model, a dataclass or a msgspec struct.
         * `index_prefix`: is prepended to the names in the model's `__indexes__` to form their names in the cluster.
         * `on_loss`: what a write does when the model drops a value, such as an excluded field: "warn" (once), "allow"
-          or "refuse".
+          or "refuse". It also applies whenever an update cannot tell which object has a record's unknown fields.
         * `shard_key`: the name of a field. Records with the same value in it are stored in one partition; see
           `AsyncCollection.shard`. All applications that use the prefix must specify the same field.
         * `key_type`: the type of the keys in results: int, UUID, str or bytes. Integer and UUID keys are stored as

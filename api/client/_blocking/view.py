@@ -189,9 +189,13 @@ class View(Generic[Decoded]):
         """Returns what `_encoded` needs to recognize the parts of a value after the application has edited it."""
         if self.codec.encode is not encode_json or (self.codec.decode is decode_json and not may_lose_digits(stored)):
             return []
+        from .._models.cached_strings import replace_cached_strings
         from .._models.object_snapshots import remembered
 
-        return remembered(stored, value, earlier)
+        given = remembered(stored, value, earlier)
+        if not earlier:
+            replace_cached_strings(given)
+        return given
 
     def _encoded(
         self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
@@ -203,13 +207,9 @@ class View(Generic[Decoded]):
         try:
             if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
                 return encoded
-            from .._models.model_objects import is_same  # most applications never need these modules
-            from .._models.model_records import LoadedRecord
+            from .._models.view_writes import encoded_over  # most applications never need these modules
 
-            merged = LoadedRecord(stored=stored, load=self.codec.decode, dump=encode_json, given=given).updated(value)
-            # A field that the type reads but never writes must not come back with its old value.
-            found = self.codec.decode(merged)
-            return merged if is_same(found, value) or is_same(found, self.codec.decode(encoded)) else encoded
+            return encoded_over(stored, value, encoded=encoded, decode=self.codec.decode, given=given)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
             return encoded  # a value that does not decode is replaced
 

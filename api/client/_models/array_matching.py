@@ -6,17 +6,17 @@ the application does afterwards is traced by identity (part_origins.py). Values 
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.json import encode
 
 from ..._internal.documents.precision import is_read_as, rough_forms
+from .trial_loads import TRIALS_MAX
 
 PAIRS_MAX = 100_000
 """Limits the pairs of elements that one shared value suggests. In a long array, a common value identifies nothing."""
 
-TRIALS_MAX = 200
-"""Limits how often a record is loaded to find the skipped elements of one array. Similarity decides the rest."""
+Item = TypeVar("Item")
 
 
 def stored_positions(stored: list[Any], loaded: list[Any], is_skipped: Callable[[set[int]], bool]) -> dict[int, int]:
@@ -39,7 +39,7 @@ def _skipped_positions(stored: list[Any], loaded: list[Any], is_skipped: Callabl
     # The guess was wrong, so elements are tried one by one: the unpaired first, then those unlike their partner.
     suspects = [*unpaired, *sorted(counterparts, key=lambda each: agrees(stored[each], counterparts[each]))]
     skipped: set[int] = set()
-    for each in suspects[:TRIALS_MAX]:
+    for each in suspects[:TRIALS_MAX]:  # similarity decides the rest
         if len(skipped) < len(unpaired) and is_skipped(skipped | {each}):
             skipped.add(each)
     return skipped
@@ -56,8 +56,8 @@ def equal_pairs(old: Mapping[int, Hashable], new: Mapping[int, Hashable]) -> dic
     return {target: source for group in groups for target, source in zip(*group, strict=True)}
 
 
-def grouped(keys: Mapping[int, Hashable]) -> defaultdict[Hashable, list[int]]:
-    """Returns the positions of each key."""
+def grouped(keys: Mapping[Item, Hashable]) -> defaultdict[Hashable, list[Item]]:
+    """Returns the positions, or other items, that have each key."""
     groups = defaultdict(list)
     for position, key in keys.items():
         groups[key].append(position)

@@ -212,7 +212,7 @@ class ModelPatch:
     def applied_to(self, key: bytes, stored: bytes) -> bytes:
         """The new value of a record. It keeps fields that the model does not know. Raises ModelMismatch."""
         record = self._loaded(key, stored)
-        record.keep_all_skipped()
+        record.treat_as_patch()
         value = record.value
         given: dict[Path, object] = {}
         for path in self._steps:
@@ -233,7 +233,9 @@ class ModelPatch:
                 record.forget(steps)
             if steps[-1].is_excluded and has_json_form(new := self._located(value, path)[1]):
                 record.store_excluded(steps, unchecked_json(new))
-        return self._writer.checked(value, record.updated, validated=given.keys())
+        text = self._writer.checked(value, record.updated, validated=given.keys())
+        self._writer.report_doubts(record)
+        return text
 
     def _new_value(self, loaded: Any, path: str, place: Path, present: Any) -> Any:
         """What the patch gives a field, before validation. `place` and `present` are from `_located`."""

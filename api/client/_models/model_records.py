@@ -5,16 +5,37 @@ writes for the new one. What only the first has is unknown to the model. See doc
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from functools import cached_property
+from typing import Any, NamedTuple
 
 import msgspec
 
 from ..._internal.documents.precision import in_type_of, is_read_as, is_respelling
+from .carried_parts import CarriedPart, SkippedElements, UnknownField, restore_unread
+from .handed_out import HandedOut
 from .model_objects import is_same
 from .models import ModelField, parsed, unchecked_json
 from .object_snapshots import GivenObject
-from .part_origins import OriginFinder
+from .part_origins import Matching
+from .trial_loads import TrialLoads, json_differences
 from .written_parts import FieldPath, SourceDocument, WrittenPart, stored_keys
+
+
+class Doubt(NamedTuple):
+    """Says that the unknown fields at a dotted `field` may be on the wrong object, or that they are lost."""
+
+    field: str
+    problem: str
+    is_loss: bool
+
+
+REMEDY = "Edit the object that you were given in place, or give the objects an `id` that stays the same"
+DROPPED = f"an object may be new or an edited copy, so the stored fields that the model lacks are dropped. {REMEDY}"
+KEPT = f"an object may be new or an edited copy, and it keeps the stored fields that the model lacks. {REMEDY}"
+UNTRIED = (
+    "the model's validators read too many undeclared fields to tell them from unknown ones, so these are dropped too. "
+    "Declare earlier names as aliases"
+)
 
 
 class LoadedRecord:
@@ -24,7 +45,7 @@ class LoadedRecord:
     means. Any other object that is written afterwards must be what the model loads from that result.
 
     Each write lets an `Overlay` merge the three documents. Whether a stored part can stay is found by trial: the result
-    is loaded and written again (`_as_read`), and compared with what is meant.
+    is loaded and written again, and compared with what is meant.
     """
 
     def __init__(
@@ -43,12 +64,22 @@ class LoadedRecord:
         self._original = parsed(stored)
         self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
         self._before = parsed(dump(self.value))  # what the model writes for the loaded object
+        self._source = SourceDocument(self._original, load)
         self._meant: WrittenPart | None = None
-        self._keeps_all_skipped = False
+        self._is_patch = False
+        self._doubts: dict[FieldPath, Doubt] = {}
 
-    def keep_all_skipped(self) -> None:
-        """Keeps the skipped elements even of a list that loses all others, as when a patch removes them by name."""
-        self._keeps_all_skipped = True
+    @property
+    def doubts(self) -> list[Doubt]:
+        """What the application must be told about the writes so far."""
+        return list(self._doubts.values())
+
+    def has_unknown_fields(self) -> bool:
+        return any(map(self._has_unknown, self._old.containers()))
+
+    def treat_as_patch(self) -> None:
+        """A patch names what it changes: objects stay in their fields, and an emptied list keeps skipped elements."""
+        self._is_patch = True
 
     def forget(self, steps: Sequence[ModelField]) -> None:
         """Drops the stored field at the end of the steps, with any unknown fields in it, as it will be replaced."""
@@ -60,11 +91,11 @@ class LoadedRecord:
 
     def rewritten(self, value: Any) -> bytes:
         """The JSON of `value` as the model writes it, with the unknown fields and the digits of the record."""
-        return self._text(self._traced(value), Overlay())
+        return self._text(self._traced(value), self._overlay())
 
     def migrated(self) -> bytes:
         """Like `rewritten` for the record's own object, but numbers also get the model's JSON types."""
-        return self._text(self._traced(self.value), Overlay(restore=in_type_of))
+        return self._text(self._traced(self.value), self._overlay(restore=in_type_of))
 
     def updated(self, value: Any, index_entries: Callable[[bytes], object] = lambda text: None) -> bytes:
         """Like `rewritten`, but a value that has not changed stays as it is stored.
@@ -73,21 +104,21 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        if self._stored == self._before:  # the usual case: loading loses nothing
+        if is_contained(self._stored, self._before):  # the usual case: loading loses nothing
             return msgspec.json.encode(parsed(self._dump(value)))
         new = self._traced(value)
-        overlay = Overlay(spares=lambda path: True)  # first try: keep all
+        overlay = self._overlay(spares=lambda path: True)  # first try: keep all
         spared = self._text(new, overlay)
-        if not overlay.spared or spared == (result := self._text(new, Overlay())):
+        if not overlay.spared or spared == (result := self._text(new, self._overlay())):
             return spared
-        meant = self._as_read(result)
+        trials = self._trials(result)
 
         def is_read_as_meant(text: bytes) -> bool:
             """Whether the JSON loads as intended. A validator may misread a mix of old and new fields."""
-            return meant is None or self._as_read(text) == meant or self._as_read(meant) != meant
+            return not trials.changes(text) or bool(trials.changes(trials.expected))  # or the model's own form drifts
 
         # The baseline is the model's own form, with the stored values that it read as fallbacks if those load alike.
-        respelled = self._text(new, Overlay(keeps_replaced=True))
+        respelled = self._text(new, self._overlay(keeps_replaced=True))
         if keeps_replaced := respelled == result or is_read_as_meant(respelled):
             result = respelled
         entries = index_entries(result)
@@ -101,7 +132,7 @@ class LoadedRecord:
         harmless: set[FieldPath] = set()  # grows by each field that can keep its stored form
         for path in sorted(overlay.spared):
             spares = {*harmless, path}.__contains__
-            trial = Overlay(spares=spares, keeps_replaced=keeps_replaced)
+            trial = self._overlay(spares=spares, keeps_replaced=keeps_replaced)
             if is_faithful(text := self._text(new, trial)):
                 harmless.add(path)
                 result = text
@@ -111,12 +142,7 @@ class LoadedRecord:
         """Returns the parts of a new object, each with the loaded part that it continues."""
         new = WrittenPart(document=parsed(self._dump(value)), value=value)
         if self._meant is None:
-            old = WrittenPart(document=self._before, value=self.value)
-            SourceDocument(self._original, self._load).trace(self._stored, old)
-            finder = OriginFinder(
-                stored=self._stored_text, value=self.value, given=self._given, keeps_skipped=self._keeps_all_skipped
-            )
-            finder.find(old, new)
+            self._match(new)
             self._meant = new
         elif new.document == self._meant.document:
             return self._meant
@@ -124,45 +150,70 @@ class LoadedRecord:
             SourceDocument(self._meant.document, self._load).carry_origins(self._meant, new)
         return new
 
+    @cached_property
+    def _old(self) -> WrittenPart:
+        old = WrittenPart(document=self._before, value=self.value)
+        self._source.trace(self._stored, old)
+        return old
+
+    def _match(self, new: WrittenPart) -> None:
+        """Sets the origins in the object that the application means, and notes the doubts that matter."""
+        matching = Matching(
+            handed_out=HandedOut(stored=self._stored_text, old=self._old, given=self._given),
+            generated_fields=self._generated_fields,
+            is_patch=self._is_patch,
+        )
+        matching.run(self._old, new)
+        for part, at_stake in matching.doubts():
+            is_loss = part.origin is None
+            noted = self._doubts.get(part.path)
+            if (noted is None or is_loss > noted.is_loss) and any(map(self._has_unknown, at_stake)):
+                self._doubts[part.path] = Doubt(".".join(part.path), DROPPED if is_loss else KEPT, is_loss)
+
+    def _generated_fields(self) -> set[tuple[type, str]]:
+        """The classes and names of the fields that get another value at each load, such as the current time."""
+        again = parsed(self._read(self._stored_text))
+        if again == self._before:
+            return set()
+        varying: set[tuple[type, str]] = set()
+        stable: set[tuple[type, str]] = set()
+        for field, is_equal in SourceDocument(again, self._load).compared_fields(again, self._old):
+            if field.parent and not field.parent.is_dictionary:
+                (stable if is_equal else varying).add((field.parent.kind, field.name))
+        return varying - stable  # an ID may be stored for some objects, and generated for the others
+
+    def _has_unknown(self, old: WrittenPart) -> bool:
+        """Whether the record has something directly in this part that the model knows nothing of."""
+        places = old.unknown_places()
+        return not all(old.is_object and self._source.is_read(old, each) for each in places)
+
     def _text(self, new: WrittenPart, overlay: "Overlay") -> bytes:
         document = overlay.merged(new)
-        if overlay.unknown or overlay.skipped:
-            expected = self._as_read(msgspec.json.encode(new.document))
-            if expected is not None and self._as_read(msgspec.json.encode(document)) != expected:
-                self._drop_what_is_read(document, overlay)
+        text = msgspec.json.encode(document)
+        if not overlay.carried or not self._trials(msgspec.json.encode(new.document)).changes(text):
+            return text
+        for each in overlay.carried:
+            each.remove()
+        for each in restore_unread(document, overlay.carried, self._trials(msgspec.json.encode(document))):
+            self._doubts[each.owner.path] = Doubt(".".join(each.owner.path), UNTRIED, is_loss=True)
         return msgspec.json.encode(document)
 
-    def _drop_what_is_read(self, document: Any, overlay: "Overlay") -> None:
-        """Removes the unknown fields and skipped elements that would change the new object.
+    def _overlay(self, **options: Any) -> "Overlay":
+        return Overlay(keeps_all_skipped=self._is_patch, **options)
 
-        A validator may take a field from an earlier name, or read only the first elements of a list.
-        """
-        fields = [(parent, name, parent.pop(name)) for parent, name in overlay.unknown]
-        arrays = [(array, list(array), loaded) for array, loaded in overlay.skipped]
-        for array, _, loaded in arrays:
-            array[:] = loaded
-        without = self._as_read(msgspec.json.encode(document))
-        for parent, name, member in fields:
-            parent[name] = member
-            if self._as_read(msgspec.json.encode(document)) != without:
-                del parent[name]
-        for array, complete, loaded in arrays:
-            array[:] = complete
-            if self._as_read(msgspec.json.encode(document)) != without:
-                array[:] = loaded
+    def _trials(self, text: bytes) -> TrialLoads:
+        return TrialLoads(text=text, read=self._read, compare=json_differences)
 
-    def _as_read(self, text: bytes) -> bytes | None:
-        try:
-            return self._dump(self._load(text))
-        except ValueError:
-            return None
+    def _read(self, text: bytes) -> bytes:
+        return self._dump(self._load(text))
 
 
 class Overlay:
     """Merges the three documents of a write, and notes what it takes over from the stored one.
 
     In the fields that it `spares`, an unchanged value stays as it is stored. Elsewhere, only rounded numbers and times
-    are restored, and with `keeps_replaced` also the values for which the model has read a fallback.
+    are restored, and with `keeps_replaced` also the values for which the model has read a fallback. A list that
+    has lost all of its loaded elements also loses the skipped ones, except with `keeps_all_skipped`.
     """
 
     def __init__(
@@ -171,26 +222,30 @@ class Overlay:
         restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
         spares: Callable[[FieldPath], bool] = lambda path: False,
         keeps_replaced: bool = False,
+        keeps_all_skipped: bool = False,
     ) -> None:
         self._restore = restore
         self._spares = spares
         self._keeps_replaced = keeps_replaced
-        self.unknown: list[tuple[dict[str, Any], str]] = []
-        """The unknown fields, each with the merged object that it is in."""
-        self.skipped: list[tuple[list[Any], list[Any]]] = []
-        """The merged arrays that have elements which the model does not load, each with its other elements."""
+        self._keeps_all_skipped = keeps_all_skipped
+        self.carried: list[CarriedPart] = []
+        """The unknown fields and skipped elements in the result."""
         self.spared: set[FieldPath] = set()
         """The fields whose stored form was kept."""
 
     def merged(self, new: WrittenPart) -> Any:
+        if not new.inherits:
+            return new.document
         old = new.origin
         if old is None or old.is_stored_as_written:
-            return new.document
+            return self._members(new)
         stored = old.stored
         kinds = {type(stored), type(old.document), type(new.document)}
         if kinds == {dict}:
             return self._object(old, new)
         is_unchanged = old.document == new.document
+        if new.is_container and len(kinds) > 1 and not is_unchanged:
+            return self._members(new)
         if kinds == {list} and (len(stored) > len(old.document) or any(isinstance(it, dict | list) for it in stored)):
             return self._array(old, new)
         if is_unchanged and is_same(old.value, new.value) and self._spare(new):
@@ -202,6 +257,11 @@ class Overlay:
             return stored
         is_rounded = is_unchanged and is_read_as(stored, old.document)
         return self._restore(stored, new.document) if is_rounded else new.document
+
+    def _members(self, new: WrittenPart) -> Any:
+        """Merges a container that inherits nothing itself, but has an object that has moved into it."""
+        members = {name: self.merged(each) for name, each in new.parts.items()}
+        return members if new.is_object else list(members.values())
 
     def _spare(self, part: WrittenPart) -> bool:
         """Returns whether a part keeps its stored form, and notes its field if so."""
@@ -219,14 +279,14 @@ class Overlay:
         names = (name for each in new.fields.values() for name in each.other_names)
         known = {*old.document, *new.document, *spellings.values(), *names}
         for name, member in old.stored.items():
-            if name not in known:
+            if name not in known and not old.is_pruned(name):
                 result[name] = member
-                self.unknown.append((result, name))
+                self.carried.append(UnknownField(new, result, name, member))
         return result
 
     def _array(self, old: WrittenPart, new: WrittenPart) -> list[Any]:
         parts = list(new.parts.values())
-        places = {each: each.origin.place for each in parts if each.origin}
+        places = {each: each.origin.place for each in parts if each.origin and each.origin.parent is old}
         if len(parts) == len(old.parts):  # a skipped element stays behind one that takes the place of its neighbour
             remaining = set(places.values())
             pairs = zip(parts, old.parts.values(), strict=True)
@@ -234,14 +294,15 @@ class Overlay:
         is_unchanged = old.document == new.document and [each.origin for each in parts] == list(old.parts.values())
         if (is_unchanged or isinstance(new.value, set | frozenset)) and self._spare(new):
             parts.sort(key=lambda each: len(old.stored) if places.get(each) is None else places[each])
-        skipped = skipped_after(kept_places(old, new), set(places.values()) - {None})
+        is_emptied = bool(old.parts) and not parts and not self._keeps_all_skipped
+        skipped = {} if is_emptied else skipped_after(kept_places(old, new), set(places.values()) - {None})
         loaded = [self.merged(each) for each in parts]
         if not skipped:
             return loaded
         result = [old.stored[each] for each in skipped.pop(None, ())]
         for part, element in zip(parts, loaded, strict=True):
             result += [element, *(old.stored[each] for each in skipped.pop(places.get(part), ()))]
-        self.skipped.append((result, loaded))
+        self.carried.append(SkippedElements(new, result, loaded, list(result)))
         return result
 
 
@@ -251,8 +312,6 @@ def kept_places(old: WrittenPart, new: WrittenPart) -> set[int]:
     One that fails its own type may come from a newer model. A valid one was pruned by a validator, and goes, unless a
     set has merely merged it with an element that it still has.
     """
-    if new.is_replaced:
-        return set()
     missing = set(range(len(old.stored))).difference(each.place for each in old.parts.values())
     if not old.is_list:
         return missing
@@ -275,6 +334,20 @@ def skipped_after(skipped: set[int], remaining: set[int]) -> dict[int | None, li
         else:
             groups.setdefault(previous, []).append(position)
     return groups
+
+
+def is_contained(stored: Any, written: Any) -> bool:
+    """Whether the model writes all that is stored, and has at most added fields.
+
+    >>> is_contained([{"a": "x"}], [{"a": "x", "b": "y"}]), is_contained(["x"], ["x", "y"])
+    (True, False)
+    """
+    if stored == written:
+        return True
+    if isinstance(stored, dict) and isinstance(written, dict):
+        return all(name in written and is_contained(each, written[name]) for name, each in stored.items())
+    are_arrays = isinstance(stored, list) and isinstance(written, list)
+    return are_arrays and len(stored) == len(written) and all(map(is_contained, stored, written))
 
 
 def with_copied_objects(document: Any) -> Any:

@@ -65,7 +65,18 @@ class ModelWriter:
             record = LoadedRecord(stored=stored, load=partial(load_model, self.model), given=given)
         except (ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
             return self.encode(value)
-        return self.checked(value, partial(record.updated, index_entries=index_entries))
+        text = self.checked(value, partial(record.updated, index_entries=index_entries))
+        self.report_doubts(record)
+        return text
+
+    def report_doubts(self, record: LoadedRecord) -> None:
+        """Warns of the unknown fields that a write could not place. With "refuse", raises if it would drop some."""
+        for field, problem, is_loss in record.doubts:
+            if is_loss and self._on_loss == "refuse":
+                raise unfit(self.model, field, problem)
+            if self._on_loss != "allow":
+                place = ".".join(filter(None, [self.model.__name__, field]))
+                warn_application(f'in {place}, {problem}. If that is intended, give the collection on_loss="allow"')
 
     def checked(self, value: Any, write: Callable[[Any], bytes], validated: Collection[Path] = ()) -> bytes:
         """What `write` makes of an object, if that loads as the object.

@@ -86,6 +86,21 @@ def is_model(kind: Any) -> bool:
     )
 
 
+def is_attrs(kind: Any) -> bool:
+    """Whether it is an attrs class. msgspec reads and writes one within a model, but paths do not lead into it."""
+    return hasattr(kind, "__attrs_attrs__")
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def attrs_fields(kind: Any) -> Mapping[str, ModelField]:
+    try:
+        hints = get_type_hints(kind, include_extras=True)
+    except NameError:
+        hints = {}
+    names = [each.name for each in kind.__attrs_attrs__]
+    return {name: ModelField(kind, name, name, hints.get(name, Any)) for name in names}
+
+
 def check_is_object(model: Any) -> None:
     if issubclass(model, msgspec.Struct) and model.__struct_config__.array_like:
         raise ModelMismatch(f"{model.__name__} is array_like, but indexes and patches need JSON objects")

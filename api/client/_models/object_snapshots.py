@@ -1,18 +1,16 @@
 """Remembers which objects an application was given, so that a write recognizes them after any edit.
 
-A snapshot holds the very objects, not copies. It therefore keeps them alive, and their `id` stays theirs.
+A snapshot only reads. It holds the very objects, not copies. So they stay alive, and their `id` stays theirs.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
 
-from msgspec.json import encode
-
 from .array_matching import equal_pairs
 from .model_objects import SCALARS, SEQUENCES, members
-from .models import is_model, is_pydantic, model_fields
+from .models import is_attrs, is_model, is_pydantic, model_fields
 
 ARRAYS = (*SEQUENCES, set, frozenset)
 
@@ -59,9 +57,7 @@ def remembered(stored: bytes, value: Any, earlier: Sequence[GivenObject] = ()) -
         return []
     try:
         snapshot = snapshot_of(value, set())
-        if not earlier:
-            _unshare_strings(snapshot, is_within_pydantic=False)
-    except (RecursionError, UnicodeError):  # it can still be read, and a write reports the problem
+    except RecursionError:  # it can still be read, and a write reports the problem
         return []
     return [GivenObject(stored, snapshot, [load for each in earlier for load in each.loads] or [snapshot])]
 
@@ -76,36 +72,15 @@ def snapshot_of(value: Any, seen: set[int]) -> Snapshot:
 
 
 def members_of(value: Any) -> dict[Any, Any]:
-    """Like `members`, but also for a set, and without the warning of a deprecated field."""
+    """Like `members`, but also for a set and an attrs class, and without the warning of a deprecated field."""
     if isinstance(value, ARRAYS):
         return dict(enumerate(value))
     if is_pydantic(type(value)):
         fields = model_fields(type(value))
         return {name: each for name, each in vars(value).items() if name in fields} | (value.__pydantic_extra__ or {})
+    if is_attrs(type(value)):
+        return {each.name: getattr(value, each.name, None) for each in value.__attrs_attrs__}
     return dict(value) if type(value) is dict else members(value) or {}
-
-
-def _unshare_strings(snapshot: Snapshot, *, is_within_pydantic: bool) -> None:
-    """Replaces the strings from pydantic's cache by equal ones, so that only a copy of an object has the same.
-
-    All JSON that the process parses shares that cache. Any other string, such as a literal, stays the very object.
-    """
-    value = snapshot.value
-    is_within_pydantic = is_within_pydantic or is_pydantic(type(value))
-    for each in snapshot.branches.values():
-        _unshare_strings(each, is_within_pydantic=is_within_pydantic)
-    if not is_within_pydantic:
-        return
-    from pydantic_core import from_json
-
-    fields = value if type(value) is dict else getattr(value, "__dict__", {})
-    for name, each in snapshot.members.items():
-        if type(each) is str and from_json(encode(each)) is each:
-            if name in fields:
-                fields[name] = snapshot.members[name] = f"{each} "[:-1]
-            elif is_dataclass(value):  # it has slots
-                snapshot.members[name] = f"{each} "[:-1]
-                object.__setattr__(value, name, snapshot.members[name])
 
 
 def counterparts(given: Snapshot, loaded: Snapshot, *, is_same_text: bool) -> Iterator[tuple[Snapshot, Snapshot]]:
@@ -121,6 +96,8 @@ def counterparts(given: Snapshot, loaded: Snapshot, *, is_same_text: bool) -> It
         if is_same_text:
             keys.append(lambda each: None)  # pairs the rest in order
         for key in keys:
+            if len(pairs) == len(ours):
+                break
             taken = set(pairs.values())
             sources = {at: key(each) for at, each in theirs.items() if at not in taken}
             pairs |= equal_pairs(sources, {at: key(each) for at, each in ours.items() if at not in pairs})

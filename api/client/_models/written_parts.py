@@ -1,6 +1,6 @@
 """Connects the parts of an object with the JSON that a model writes for them, and with the JSON that they came from."""
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partial
 from types import GenericAlias
@@ -11,13 +11,16 @@ from typing_extensions import is_typeddict
 
 from ..._internal.values.paths import MISSING
 from .array_matching import agrees, similar_positions, stored_positions
-from .model_objects import Path, differences, fields_of, key_text
+from .model_objects import SCALARS, Path, key_text
 from .models import (
     ModelField,
     alternatives,
+    attrs_fields,
+    computed_fields,
     decoded_by_hook,
     has_serializer,
     is_array,
+    is_attrs,
     is_mapping,
     is_model,
     is_pydantic,
@@ -26,83 +29,140 @@ from .models import (
     parsed,
     unchecked_json,
 )
-from .object_snapshots import ARRAYS
+from .object_snapshots import ARRAYS, members_of
 from .plain_models import adapter_of_kind
+from .trial_loads import LOADING_ERRORS, TrialLoads
 
 FieldPath: TypeAlias = tuple[str, ...]
 """The stored names of the model fields that lead to a value, without positions and the keys of dictionaries."""
 
-LOADING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
-"""What a validator may raise when it is tried on other input than the record."""
+Elements: TypeAlias = Mapping[int, "WrittenPart"]
+"""Some elements of a list, by their positions."""
 
 
 class WrittenPart:
     """A part of an object, and the `document` that the model writes for it. `value` is None if it is not known.
 
-    `field` is the field that holds it directly, and `within` the nearest pydantic model around it. A part of the loaded
-    object has the JSON that is `stored` for it, at `place` in that of its parent. A part of the new object has the
-    loaded part that it continues as its `origin`.
+    `name` is its name or position in the parent's document, `field` the field that holds it directly, and `within` the
+    nearest pydantic model around it. A part of the loaded object has the JSON that is `stored` for it, at `place` in
+    that of its parent. A part of the new object has the loaded part that it continues as its `origin`.
     """
 
     stored: Any = MISSING
     place: Any = None
+    is_stored_as_written = True
+    """Whether a loaded part has nothing in the record that the model would not write again."""
     origin: "WrittenPart | None" = None
-    is_replaced = False
-    """Whether the application has emptied or replaced this array."""
+    inherits = False
+    """Whether a new part, or one within it, has an origin that is not stored as written."""
 
     def __init__(
-        self, *, document: Any, value: Any, parent: "WrittenPart | None" = None, field: ModelField | None = None
+        self,
+        *,
+        document: Any,
+        value: Any,
+        parent: "WrittenPart | None" = None,
+        name: Any = None,
+        field: ModelField | None = None,
     ) -> None:
         self.document = document
         self.parent = parent
+        self.name = name
         self.path: FieldPath = parent.path if parent else ()
         self.within: Any = parent and parent.within
-        self.is_container = isinstance(document, dict | list)
-        while hasattr(value, "__pydantic_root_model__") and is_root_model(type(value)):
+        self.is_object = type(document) is dict
+        self.is_container = self.is_object or type(document) is list
+        self.whole_value = value
+        """The value with the `RootModel` around it, if there is one."""
+        while type(value) not in SCALARS and is_root_model(type(value)):
             self.within, field, value = type(value), model_fields(type(value))["root"], value.root
         self.value = value
+        self.kind: Any = type(value)
         self.field = field
-        if self.is_container and is_pydantic(type(value)):
-            self.within = type(value)
-
-    @property
-    def is_stored_as_written(self) -> bool:
-        """Whether a loaded part has nothing in the record that the model would not write again."""
-        return self.stored is MISSING or bool(self.stored == self.document)
+        self.has_fields = self.is_object and (is_model(self.kind) or is_attrs(self.kind))
+        if self.is_container and is_pydantic(self.kind):
+            self.within = self.kind
 
     @property
     def is_list(self) -> bool:
         """Whether it is an array of elements. Those of a struct or a named tuple are fields."""
-        has_fields = isinstance(self.value, msgspec.Struct) or hasattr(type(self.value), "_fields")
-        return isinstance(self.document, list) and not has_fields
+        if type(self.document) is not list:
+            return False
+        return self.kind is list or not (isinstance(self.value, msgspec.Struct) or hasattr(self.kind, "_fields"))
+
+    @property
+    def is_element(self) -> bool:
+        return self.parent is not None and self.parent.is_list
+
+    @property
+    def is_dictionary(self) -> bool:
+        """Whether the model declares it as a dictionary with any keys, unlike a TypedDict."""
+        if not isinstance(self.value, Mapping):
+            return False
+        return any(map(is_mapping, self.types)) and not any(map(is_typeddict, self.types))
+
+    @property
+    def is_default(self) -> bool:
+        """Whether the record lacks this loaded field. A required one must come from an earlier name."""
+        is_missing = self.place is None and self.parent is not None and not self.parent.is_stored_as_written
+        return is_missing and not (self.field and self.field.is_required)
+
+    @property
+    def location(self) -> Path:
+        """The names and positions that lead to it in the whole document."""
+        return (*self.parent.location, self.name) if self.parent else ()
+
+    def continue_from(self, origin: "WrittenPart") -> None:
+        self.origin = origin
+        part = None if origin.is_stored_as_written else self
+        while part and not part.inherits:
+            part.inherits = True
+            part = part.parent
+
+    def containers(self) -> list["WrittenPart"]:
+        """This part, and all objects and arrays within it. Each comes before those that it contains."""
+        found = [self]
+        for part in found:
+            if part.has_containers:
+                found += [each for each in part.parts.values() if each.is_container]
+        return found
+
+    @property
+    def has_containers(self) -> bool:
+        members = self.document.values() if self.is_object else self.document if self.is_container else ()
+        return not {dict, list}.isdisjoint(map(type, members))
+
+    @property
+    def _declared_fields(self) -> Mapping[str, ModelField]:
+        if is_model(self.kind):
+            return model_fields(self.kind, self.within)
+        return attrs_fields(self.kind) if self.has_fields else {}
 
     @cached_property
     def fields(self) -> dict[str, ModelField]:
         """The model's fields, by the names that they have in the document."""
-        kind = type(self.value)
-        fields = model_fields(kind, self.within).values() if is_model(kind) else ()
-        return {each.stored_name: each for each in fields if each.stored_name in self.document}
+        return {each.stored_name: each for each in self._declared_fields.values() if each.stored_name in self.document}
 
     @cached_property
     def parts(self) -> dict[Any, "WrittenPart"]:
         """The members of an object by their names, or the elements of an array by their positions."""
         if isinstance(self.document, list):
             elements = self._elements()
-            return {at: self._part(each, elements.get(at)) for at, each in enumerate(self.document)}
+            return {at: self._part(at, elements.get(at)) for at in range(len(self.document))}
         if not self.is_container:
             return {}
-        if not is_model(type(self.value)):
+        if not self.has_fields:
             items = self._items()
-            return {name: self._part(each, items.get(name)) for name, each in self.document.items()}
-        values, parts = fields_of(self.value), {}
-        for name, each in self.document.items():
+            return {name: self._part(name, items.get(name)) for name in self.document}
+        values, parts = members_of(self.value), {}
+        for name in self.document:
             field = self.fields.get(name)
-            parts[name] = self._part(each, values[field.name] if field else None, field)
+            parts[name] = self._part(name, values.get(field.name if field else name), field)
             parts[name].path += (name,)
         return parts
 
-    def _part(self, document: Any, value: Any, field: ModelField | None = None) -> "WrittenPart":
-        return WrittenPart(document=document, value=value, parent=self, field=field)
+    def _part(self, name: Any, value: Any, field: ModelField | None = None) -> "WrittenPart":
+        return WrittenPart(document=self.document[name], value=value, parent=self, name=name, field=field)
 
     def _items(self) -> dict[str, Any]:
         if not isinstance(self.value, Mapping):
@@ -117,7 +177,7 @@ class WrittenPart:
             has_tag = self.value.__struct_config__.tag is not None
             return dict(enumerate(msgspec.structs.astuple(self.value), has_tag))
         elements = list(self.value) if isinstance(self.value, ARRAYS) else []
-        if not self._has_serializer() or {dict, list}.isdisjoint(map(type, self.document)):
+        if not self._has_serializer() or not self.has_containers:
             return dict(enumerate(elements))
         with suppress(*LOADING_ERRORS):  # a serializer may sort or filter the elements
             alone = [parsed(unchecked_json(each)) for each in elements]
@@ -131,11 +191,16 @@ class WrittenPart:
         return self.parent is not None and self.parent._has_serializer()
 
     @cached_property
+    def types(self) -> list[Any]:
+        """The types that this part may have, without its own validators. Empty if they are unknown."""
+        annotations = [self.field.annotation] if self.field else self.parent.member_types if self.parent else []
+        return [kind for each in annotations for kind in alternatives(each)]
+
+    @cached_property
     def member_types(self) -> list[Any]:
         """The annotations that the elements or the values of this part may have. Empty if they are unknown."""
-        annotations = [self.field.annotation] if self.field else self.parent.member_types if self.parent else []
         found: list[Any] = []
-        for kind in (kind for each in annotations for kind in alternatives(each)):
+        for kind in self.types:
             if is_typeddict(kind):
                 found += [each.annotation for each in model_fields(kind).values()]
             elif is_mapping(kind):
@@ -144,10 +209,31 @@ class WrittenPart:
                 found += [each for each in get_args(kind) or [Any] if each is not ...]
         return found
 
+    def unknown_places(self) -> list[Any]:
+        """The stored fields and elements directly in this loaded part that the model neither declares nor prunes."""
+        if self.is_stored_as_written or not self.is_container or type(self.stored) is not type(self.document):
+            return []
+        known = {each.place for each in self.parts.values()}
+        if not self.is_object:
+            missing = (at for at in range(len(self.stored)) if at not in known)
+            return [at for at in missing if not (self.is_list and self.loaded_alone(self.stored[at]))]
+        declared = (*self._declared_fields.values(), *computed_fields(self.kind).values())
+        known.update(name for each in declared for name in each.names)
+        return [name for name in self.stored if name not in known and not self.is_pruned(name)]
+
+    def is_pruned(self, key: str) -> bool:
+        """Whether a stored item that this dictionary lacks is valid, so that a validator must have dropped it."""
+        if self.is_dictionary:
+            return any(self._loaded_as(list(filter(is_mapping, self.types)), {key: self.stored[key]}))
+        return isinstance(self.value, Mapping) and Any in self.types
+
     def loaded_alone(self, element: Any) -> list[Any]:
         """What a stored element loads as without the validators of this list. Empty if it fails its own type."""
-        text = msgspec.json.encode([element])
-        for kind in self.member_types:
+        return self._loaded_as(self.member_types, element)
+
+    def _loaded_as(self, kinds: list[Any], member: Any) -> list[Any]:
+        text = msgspec.json.encode([member])
+        for kind in kinds:
             with suppress(*LOADING_ERRORS, NameError, RuntimeError):  # the type may need the model's namespace
                 if self.within is None:
                     return list(msgspec.json.decode(text, type=GenericAlias(list, (kind,)), dec_hook=decoded_by_hook))
@@ -162,6 +248,7 @@ class SourceDocument:
     def __init__(self, document: Any, load: Callable[[bytes], Any]) -> None:
         self._document = document
         self._load = load
+        self._read_fields: set[tuple[type, str]] = set()
 
     def places(self, source: Any, part: WrittenPart) -> dict[Any, Any]:
         """Maps the names or positions in a part to those in the `source` that it was loaded from."""
@@ -186,6 +273,7 @@ class SourceDocument:
     def trace(self, stored: Any, part: WrittenPart) -> None:
         """Notes in a part the JSON that it was loaded from, and in those below it unless that is as written."""
         part.stored = stored
+        part.is_stored_as_written = stored == part.document
         if part.is_stored_as_written:
             return
         for name, place in self.places(stored, part).items():
@@ -194,29 +282,52 @@ class SourceDocument:
 
     def carry_origins(self, meant: WrittenPart, loaded: WrittenPart) -> None:
         """Passes the origins in an object on to what the model has `loaded` from its JSON, which is this document."""
-        loaded.origin, loaded.is_replaced = meant.origin, meant.is_replaced
-        if meant.origin is not None and not meant.origin.is_stored_as_written:
+        loaded.origin, loaded.inherits = meant.origin, meant.inherits
+        if meant.inherits:
             for name, place in self.places(meant.document, loaded).items():
                 self.carry_origins(meant.parts[place], loaded.parts[name])
 
+    def compared_fields(self, source: Any, part: WrittenPart) -> Iterator[tuple[WrittenPart, bool]]:
+        """Yields each scalar field within a part, and whether it has the same value in `source`."""
+        for name, place in self.places(source, part).items():
+            member = part.parts[name]
+            if member.is_container:
+                yield from self.compared_fields(source[place], member)
+            elif part.is_object:
+                yield member, member.document == source[place]
+
+    def is_read(self, part: WrittenPart, name: str) -> bool:
+        """Whether the model reads a stored field that it does not declare, as a validator does with an earlier name."""
+        if (part.kind, name) in self._read_fields:
+            return True
+        if self._trials.is_spent:
+            return False
+        source = self._source_of(part)
+        complete = dict(source)
+        del source[name]
+        shortened = msgspec.json.encode(self._document)
+        source.clear()
+        source.update(complete)
+        if self._trials.changes(shortened):
+            self._read_fields.add((part.kind, name))
+        return (part.kind, name) in self._read_fields
+
+    def _source_of(self, part: WrittenPart) -> Any:
+        return self._source_of(part.parent)[part.place] if part.parent else self._document
+
     def _is_skipped(self, array: list[Any], positions: Container[int]) -> bool:
         """Whether the document loads as the same object without some elements of one of its arrays."""
+        if self._trials.is_spent:
+            return True  # similarity decides
         elements = list(array)
         array[:] = [each for position, each in enumerate(elements) if position not in positions]
         shortened = msgspec.json.encode(self._document)
         array[:] = elements
-        try:
-            value, generated = self._loaded
-            return all(each.path in generated for each in differences(self._load(shortened), value))
-        except LOADING_ERRORS:
-            return False  # a validator needs these elements
+        return not self._trials.changes(shortened)
 
     @cached_property
-    def _loaded(self) -> tuple[Any, set[Path]]:
-        """The object, and the places at which each load gives it another value."""
-        text = msgspec.json.encode(self._document)
-        value = self._load(text)
-        return value, {each.path for each in differences(self._load(text), value)}
+    def _trials(self) -> TrialLoads:
+        return TrialLoads(text=msgspec.json.encode(self._document), read=self._load)
 
 
 def stored_keys(stored: Mapping[str, Any], part: WrittenPart) -> dict[str, str]:

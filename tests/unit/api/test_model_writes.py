@@ -269,7 +269,7 @@ def test_unknown_fields_follow_the_elements_of_a_list(items, colours):
     """An element that is equal to none of the earlier ones inherits nothing from the one whose place it takes."""
     elements = [{"x": 1, "colour": "red"}, {"x": 2, "colour": "blue"}]
     stored = json.dumps({"name": "a", "place": {"x": 0, "z": 1}, "items": elements}).encode()
-    result = json.loads(ModelWriter(Shop, "refuse").encode_over(stored, replace(load_model(Shop, stored), items=items)))
+    result = json.loads(ModelWriter(Shop, "allow").encode_over(stored, replace(load_model(Shop, stored), items=items)))
     assert ([each.get("colour") for each in result["items"]], result["place"]["z"]) == (colours, 1)
 
 

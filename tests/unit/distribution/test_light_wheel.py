@@ -28,9 +28,9 @@ OPTIONAL = {
     "ringhold.api._internal.grpc_exporter": {"opentelemetry"},
     "ringhold.api._internal.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
+    "ringhold.api.client._models.cached_strings": {"pydantic_core"},
     "ringhold.api.client._models.model_edits": {"pydantic"},
     "ringhold.api.client._models.model_encodings": {"pydantic_core"},
-    "ringhold.api.client._models.object_snapshots": {"pydantic_core"},
     "ringhold.api.client._models.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }

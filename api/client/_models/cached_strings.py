@@ -1,0 +1,40 @@
+"""Gives a loaded object strings of its own, in place of those from pydantic's cache.
+
+A copy of a list element is recognized by the very strings that it shares with its original (matching_rule.py). But all
+JSON that pydantic parses in a process shares one cache, so an unrelated object would share them too.
+"""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import is_dataclass
+
+from msgspec.json import encode
+
+from .models import is_pydantic
+from .object_snapshots import GivenObject, Snapshot
+
+
+def replace_cached_strings(given: Iterable[GivenObject]) -> None:
+    """Changes the objects and their snapshots. Any other string, such as a literal, stays the very object."""
+    for each in given:
+        with suppress(UnicodeError):  # the object can still be read, and a write reports the problem
+            _replace(each.snapshot, is_within_pydantic=False)
+
+
+def _replace(snapshot: Snapshot, *, is_within_pydantic: bool) -> None:
+    value = snapshot.value
+    is_within_pydantic = is_within_pydantic or is_pydantic(type(value))
+    for each in snapshot.branches.values():
+        _replace(each, is_within_pydantic=is_within_pydantic)
+    if not is_within_pydantic:
+        return
+    from pydantic_core import from_json
+
+    fields = value if type(value) is dict else getattr(value, "__dict__", {})
+    for name, each in snapshot.members.items():
+        if type(each) is str and from_json(encode(each)) is each:
+            if name in fields:
+                fields[name] = snapshot.members[name] = f"{each} "[:-1]
+            elif is_dataclass(value):  # it has slots
+                snapshot.members[name] = f"{each} "[:-1]
+                object.__setattr__(value, name, snapshot.members[name])

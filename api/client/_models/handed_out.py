@@ -1,0 +1,93 @@
+"""Recognizes the objects that the application was given, by their identity.
+
+The application has edited these objects, so a write loads the record a second time to see what was stored. `HandedOut`
+connects the two loads. It is the only class that keeps tables by `id`.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from .array_matching import equal_pairs
+from .object_snapshots import ARRAYS, GivenObject, Snapshot, counterparts, members_of, snapshot_of
+from .written_parts import Elements, WrittenPart
+
+
+class HandedOut:
+    """Tells what the application was `given` for each part of `old`, the second load of the text `stored`."""
+
+    def __init__(self, *, stored: bytes, old: WrittenPart, given: Sequence[GivenObject]) -> None:
+        self._stored = stored
+        self._old = old
+        self._given = given
+
+    def originals(self, new: WrittenPart) -> list[WrittenPart]:
+        """The stored parts that were handed out as this very object. A validator may put one in several places."""
+        return self._originals.get((id(new.value), new.path)) or self._originals.get((id(new.value), None), [])
+
+    def equal_elements(self, olds: Elements, news: Elements) -> dict[int, int]:
+        """Maps the positions of new elements to those that were handed out equal, generated values included."""
+        given = {at: ours.content() for at, old in olds.items() for ours, _ in self._snapshots_of(old)}
+        return equal_pairs(given, {at: snapshot_of(new.value, set()).content() for at, new in news.items()})
+
+    def sources_of_values(self, olds: Elements, news: Elements) -> dict[int, set[int]]:
+        """Finds for each new element the stored ones of whose very values it has one, as a `model_copy` does."""
+        holders = defaultdict(set)
+        for at, old in olds.items():
+            for each in self._loaded_values(old):
+                holders[each].add(at)
+        sources = {each: found.pop() for each, found in holders.items() if len(found) == 1}
+        return {
+            at: {sources[each] for each in identities(new.value, members_of(new.value)) if each in sources}
+            for at, new in news.items()
+        }
+
+    def was_assigned(self, field: WrittenPart) -> bool:
+        """Whether the value of a stored field comes from an earlier `set` of the transaction, not from the record."""
+        name = field.field.name if field.field else field.name
+        snapshots = self._snapshots_of(field.parent) if field.parent else []
+        return any(name in ours.members and id(ours.members[name]) not in self._loaded for ours, _ in snapshots)
+
+    def _loaded_values(self, old: WrittenPart) -> Iterator[tuple[Any, int]]:
+        """What both loads have is a singleton, a small number, a literal or a default, which any object may have."""
+        for ours, again in self._snapshots_of(old):
+            own = identities(ours.value, ours.members) - identities(again.value, again.members)
+            yield from ((name, member) for name, member in own if member in self._loaded)
+
+    def _snapshots_of(self, old: WrittenPart) -> list[tuple[Snapshot, Snapshot]]:
+        return self._snapshots.get(id(old.value), [])
+
+    @cached_property
+    def _snapshots(self) -> dict[int, list[tuple[Snapshot, Snapshot]]]:
+        """For each object of the second load: the snapshots of the given object and of itself."""
+        found = defaultdict(list)
+        second_load = snapshot_of(self._old.whole_value, set())
+        for each in self._given:
+            for ours, again in counterparts(each.snapshot, second_load, is_same_text=each.stored == self._stored):
+                found[id(again.value)].append((ours, again))
+        return found
+
+    @cached_property
+    def _originals(self) -> dict[tuple[int, Any], list[WrittenPart]]:
+        """The stored parts for each given object: by the path of their field, and all of them under None."""
+        found: defaultdict[tuple[int, Any], list[WrittenPart]] = defaultdict(list)
+        for old in self._old.containers():
+            if old.value is None or (isinstance(old.value, tuple | frozenset) and not old.value):
+                continue  # these are singletons
+            given = {id(ours.value) for ours, _ in self._snapshots_of(old)} if self._given else set()
+            for each in given | {id(old.value)}:  # a patch and a migration edit the second load itself
+                found[each, old.path].append(old)
+                found[each, None].append(old)
+        return found
+
+    @cached_property
+    def _loaded(self) -> set[int]:
+        """All values that were handed out, without those that the application has assigned since."""
+        objects = (part for each in self._given for load in each.loads for part in load.walk())
+        return {id(member) for each in objects for member in each.members.values()}
+
+
+def identities(value: Any, members: Mapping[Any, Any]) -> set[tuple[Any, int]]:
+    """Tells which very objects an object has in which fields. The positions in an array don't count."""
+    return {(None if isinstance(value, ARRAYS) else name, id(each)) for name, each in members.items()}

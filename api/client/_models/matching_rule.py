@@ -1,0 +1,141 @@
+"""The rule that tells whether a new object continues a stored one, as docs/guide/schema-migrations.md states it.
+
+An edited copy and a replacement can be the same data, so the rule aims to be right wherever the data decides, and never
+silent where it is in doubt. `judge` tries its steps in order. part_origins.py applies it to the likeliest pairs first.
+"""
+
+from dataclasses import dataclass
+from enum import Enum, IntEnum, auto
+
+from .written_parts import WrittenPart
+
+VALUE_POINTS = 20
+ID_POINTS = 40
+KEY_POINTS = 10
+"""A key gets these points in addition to those of an equal value."""
+
+
+class Place(IntEnum):
+    """Where a new object is, seen from a stored one, and the points for that. In a list they only break ties."""
+
+    ELSEWHERE = 0
+    SAME_CONTAINER = 1
+    SAME_GAP = 2
+    """Behind the same matched element, but elements have also been added or removed there."""
+    SAME_POSITION = 3
+    SAME_FIELD = 29
+    """Or the same key of a dictionary. It outweighs one equal value, unless that is the key."""
+
+
+class Verdict(Enum):
+    SAME = auto()
+    """The new object continues the stored one."""
+    PROBABLY_SAME = auto()
+    """It continues the stored one, and the application gets a warning."""
+    UNCLEAR = auto()
+    """It does not continue the stored one. The application gets a warning unless either has another match."""
+    RIVAL = auto()
+    """Like UNCLEAR, but the two are so alike that neither can have a worse match."""
+    DIFFERENT = auto()
+
+
+@dataclass(slots=True, eq=False, kw_only=True)
+class Pair:
+    """A stored object and a new one of its class, with what they have in common.
+
+    `equal` of the stored object's `values` are equal in the new one, not counting an ID. `has_id` and `has_key` are
+    None if the stored object has no ID or key. An *own* value is one that no other stored object of the class has.
+    """
+
+    old: WrittenPart
+    new: WrittenPart
+    place: Place
+    values: int
+    equal: int
+    has_id: bool | None
+    has_key: bool | None
+    has_text: bool
+    """Whether one of the equal values is a string."""
+    has_own_value: bool
+    has_own_text: bool
+    has_own_object: bool
+    is_copy: bool
+    """Whether the new element is in the stored one's position, and holds one of the very objects loaded for that."""
+
+    @property
+    def has_most_values(self) -> bool:
+        return 2 * self.equal > self.values
+
+    @property
+    def may_have_other_key(self) -> bool:
+        """Whether a later field may be the true key, as `title` after `state`."""
+        is_in_position = self.place is Place.SAME_POSITION
+        return self.has_key is False and is_in_position and self.has_own_text and 2 * self.equal >= self.values
+
+    @property
+    def points(self) -> int:
+        """If several pairs fit, the one with the most points wins."""
+        has_key = bool(self.has_key) or self.may_have_other_key or (self.is_copy and self.has_key is False)
+        return VALUE_POINTS * self.equal + ID_POINTS * bool(self.has_id) + KEY_POINTS * has_key + self.place
+
+
+def judge(pair: Pair) -> Verdict:
+    for step in same_id, equal_or_same_key, most_values, same_field, copy_in_place:
+        if verdict := step(pair):
+            return verdict
+    return remaining_doubt(pair)
+
+
+def same_id(pair: Pair) -> Verdict | None:
+    """An object with a stored ID continues only in one with that ID."""
+    if pair.has_id is None:
+        return None
+    if pair.has_id:
+        return Verdict.SAME
+    if pair.equal == pair.values and pair.has_text:  # the application may have renumbered the objects
+        return Verdict.RIVAL
+    if pair.has_key and pair.place >= Place.SAME_POSITION:
+        return Verdict.UNCLEAR
+    return Verdict.UNCLEAR if pair.has_most_values and pair.place is Place.SAME_FIELD else Verdict.DIFFERENT
+
+
+def equal_or_same_key(pair: Pair) -> Verdict | None:
+    return Verdict.SAME if pair.has_key or 0 < pair.equal == pair.values else None
+
+
+def most_values(pair: Pair) -> Verdict | None:
+    """If the key has changed, the object must also keep its position, and a value that sets it apart."""
+    is_renamed_in_place = pair.place is Place.SAME_POSITION and pair.has_own_value
+    if pair.has_most_values and (pair.has_key is None or is_renamed_in_place):
+        return Verdict.SAME
+    return Verdict.SAME if pair.has_own_object else None
+
+
+def same_field(pair: Pair) -> Verdict | None:
+    """An address that has changed throughout looks like a replacement. It keeps its unknown fields all the same."""
+    if pair.place is not Place.SAME_FIELD:
+        return None
+    looks_replaced = pair.has_key is False and 2 * pair.equal < pair.values
+    return Verdict.PROBABLY_SAME if looks_replaced else Verdict.SAME
+
+
+def copy_in_place(pair: Pair) -> Verdict | None:
+    return Verdict.SAME if pair.is_copy else None
+
+
+def remaining_doubt(pair: Pair) -> Verdict:
+    """Tells an evidently new element from one that may be an edited copy."""
+    if pair.may_have_other_key:
+        return Verdict.RIVAL
+    may_be_rewritten = pair.has_key is None or 2 * pair.equal >= pair.values or pair.values == 1
+    if pair.has_most_values or (pair.place >= Place.SAME_GAP and may_be_rewritten):
+        return Verdict.UNCLEAR
+    return Verdict.DIFFERENT
+
+
+def is_close_call(winner: Pair, loser: Pair, *, is_loser_gone: bool) -> bool:
+    """Whether a match needs a warning, because the key and the place of the new object point to different ones."""
+    if loser.has_key and winner.has_key is False:
+        return loser.equal >= winner.equal
+    is_displaced = is_loser_gone and loser.place >= Place.SAME_POSITION and winner.has_id is None
+    return is_displaced and loser.equal + (loser.place is Place.SAME_FIELD) >= winner.equal

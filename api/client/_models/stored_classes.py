@@ -1,0 +1,144 @@
+"""Compares new objects with the stored objects of their class, and so gives matching_rule.py its facts."""
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from typing import Any, TypeAlias
+from uuid import UUID
+
+from .matching_rule import Pair, Place
+from .written_parts import WrittenPart
+
+Values: TypeAlias = dict[Any, frozenset[tuple[Any, ...]]]
+"""The values of an object by field. An inner object or list has one for each of its members, and a scalar just one.
+
+Each value is a tuple of the field's name, whether the value is an object, and what identifies it within the field.
+"""
+
+ID_NAMES = ("id", "_id")
+
+HOLDERS_MAX = 12
+"""A value that more of the unmatched objects have suggests none of them. That keeps the cost linear."""
+
+
+class StoredClass:
+    """The `stored` objects of one class. Their *key* is the first text field that tells them apart, such as a SKU.
+
+    `content` gives the JSON of a part without generated values, and None for a generated field. `was_assigned` tells
+    whether a stored value comes from the same transaction.
+    """
+
+    def __init__(
+        self,
+        *,
+        stored: Sequence[WrittenPart],
+        content: Callable[[WrittenPart], bytes | None],
+        was_assigned: Callable[[WrittenPart], bool],
+    ) -> None:
+        self._content = content
+        self._was_assigned = was_assigned
+        self._numbering = numbering_fields(stored)
+        self._values = {old: self._values_of(old) for old in stored}
+        self._counts = Counter(it for values in self._values.values() for each in values.values() for it in each)
+        siblings = (old for old in stored if old.parent and not old.parent.has_fields)
+        self._counts_by_parent = Counter((old.parent, *it) for old in siblings for it in self._values[old].items())
+        self._repeated_in_list = {name for (_, name, _), count in self._counts_by_parent.items() if count > 1}
+        self._repeated = {name for (name, *_), count in self._counts.items() if count > 1}
+
+    def _values_of(self, part: WrittenPart) -> Values:
+        values = {}
+        for name, field in part.parts.items():
+            if name not in self._numbering and not field.is_default and (content := self._content(field)):
+                values[name] = self._members_of(name, field.origin or field) or frozenset([(name, False, content)])
+        return values
+
+    def _members_of(self, name: Any, field: WrittenPart) -> frozenset[tuple[Any, ...]]:
+        """An inner object that is already matched counts as it was stored, however it has changed."""
+        return frozenset(
+            (name, each.is_object, None if each.is_element else each.name, content)
+            for each in field.parts.values()
+            if (content := self._content(each.origin or each))
+        )
+
+    def suggestions(
+        self, olds: Sequence[WrittenPart], news: Sequence[WrittenPart]
+    ) -> Iterator[tuple[WrittenPart, list[WrittenPart], list[WrittenPart]]]:
+        """Yields each new object with the stored ones that share a rare value with it, and with its *crowd*.
+
+        The crowd is empty unless the object has no ID, and most of its values are too common to follow. It then has
+        the holders of one of them.
+        """
+        holders: defaultdict[Hashable, list[WrittenPart]] = defaultdict(list)
+        for old in olds:
+            for value in self._hints(old):
+                holders[value].append(old)
+                holders[value, old.parent].append(old)
+        for new in news:
+            values = self._values[new] = self._values_of(new)
+            home = new.parent and new.parent.origin
+            groups = [holders.get(each, []) for value in self._hints(new) for each in (value, (value, home))]
+            rare = {old: None for group in groups if len(group) <= HOLDERS_MAX for old in group}
+            common = [max((holders.get(it, []) for it in each), key=len) for each in values.values()]
+            crowds = [each for each in common if len(each) > HOLDERS_MAX]
+            is_crowded = 2 * len(crowds) > len(values) and not any(is_named_id(new.parts[name]) for name in values)
+            yield new, list(rare), min(crowds, key=len) if is_crowded else []
+
+    def _hints(self, part: WrittenPart) -> list[Hashable]:
+        values = self._values[part].values()
+        return [frozenset(values), *(it for each in values for it in each)]
+
+    def compared(self, old: WrittenPart, new: WrittenPart, place: Place, *, is_copy: bool) -> Pair:
+        """Compares a stored object with a new one that `suggestions` has yielded."""
+        stored, fields = self._values[old], old.parts
+        shared = {name: each.intersection(self._values[new].get(name, ())) for name, each in stored.items()}
+        id_name = next((name for name in stored if self._is_id(old, name)), None)
+        texts = [name for name in stored if name != id_name and is_text(fields[name])]
+        keys = [name for name in texts if name not in self._repeated_in_list]
+        key = min(keys, key=self._repeated.__contains__, default=None)
+        equal = [name for name in stored if name != id_name and is_kept(fields[name], shared[name], stored[name])]
+        if key is not None and key not in equal:  # the application may well assign one value to several objects
+            equal = [name for name in equal if not self._was_assigned(fields[name])]
+        own: list[Any] = [value for name in equal for value in shared[name] if self._counts[value] == 1]
+        return Pair(
+            old=old,
+            new=new,
+            place=place,
+            values=len(stored) - (id_name is not None),
+            equal=len(equal),
+            has_id=None if id_name is None else shared[id_name] == stored[id_name],
+            has_key=None if key is None else key in equal,
+            has_text=any(name in texts for name in equal),
+            has_own_value=bool(own),
+            has_own_text=any(name in texts or fields[name].has_fields for name, *_ in own),
+            has_own_object=any(is_object for _, is_object, *_ in own),
+            is_copy=is_copy,
+        )
+
+    def _is_id(self, old: WrittenPart, name: Any) -> bool:
+        return is_named_id(old.parts[name]) and self._counts_by_parent[old.parent, name, self._values[old][name]] < 2
+
+
+def is_kept(field: WrittenPart, shared: frozenset[Hashable], stored: frozenset[Hashable]) -> bool:
+    """An inner object counts as equal with most of its values, and a list or a dictionary with any of its members."""
+    return 2 * len(shared) > len(stored) if field.has_fields else bool(shared)
+
+
+def is_named_id(field: WrittenPart) -> bool:
+    names = (field.name, field.field.name) if field.field else (field.name,)
+    return field.document is not None and any(each in ID_NAMES for each in names)
+
+
+def is_text(field: WrittenPart) -> bool:
+    """Numbers, times and enum members name nothing: an edit often gives an object those of another."""
+    if field.value is None:  # it is null, or a serializer has written it
+        return isinstance(field.document, str)
+    return field.kind in (str, UUID) or str(field.name).endswith(("_id", "Id"))
+
+
+def numbering_fields(stored: Sequence[WrittenPart]) -> set[Any]:
+    """The fields, other than IDs, that only number the elements of their lists. They tell no more than a position."""
+    offsets = defaultdict(set)
+    for old in stored:
+        if old.is_element and old.parent and len(old.parent.document) > 1:
+            for name, field in old.parts.items():
+                offsets[name].add(field.value - old.name if field.kind is int and not is_named_id(field) else None)
+    return {name for name, found in offsets.items() if found in ({0}, {1})} if len(offsets) > 1 else set()

@@ -1,0 +1,265 @@
+"""Generates edits whose truth is known, and counts where the unknown fields end up.
+
+Each stored item has a unique `tag` that its model lacks. An edit is first made on plain `Item`s, which remember their
+tag, and then repeated on the model's objects in one of the `WAYS`. To print the counts for a seed, run
+`python -m model.known_edits SEED CASES`.
+"""
+
+import copy
+import dataclasses
+import json
+import random
+import sys
+import warnings
+from collections import Counter
+from functools import cache
+from itertools import count
+from typing import Annotated, Literal
+
+import attrs
+import msgspec
+import pydantic
+
+from ringhold import RingholdWarning
+from ringhold.api.client._models.cached_strings import replace_cached_strings
+from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._models.model_patches import ModelPatch
+from ringhold.api.client._models.model_writes import ModelWriter
+from ringhold.api.client._models.models import unchecked_json
+from ringhold.api.client._models.object_snapshots import remembered
+
+SHAPES = {
+    "id": {"id": int, "state": str, "count": int},
+    "key": {"sku": str, "count": int, "price": float},
+    "late key": {"state": str, "sku": str, "count": int, "price": float},
+    "numbers": {"count": int, "price": float, "weight": float},
+}
+FEATURES = {
+    "pydantic": ["stamp", "alias", "union", "default", "earlier name", "sorting"],
+    "msgspec": ["stamp", "alias", "union", "default"],
+    "dataclass": ["stamp", "default"],
+    "attrs": ["stamp", "default"],
+}
+WAYS = ["in place", "copy", "deepcopy", "JSON", "earlier get", "patch"]
+EDITS = ["change", "change all", "rename", "shuffle", "remove", "insert", "replace", "move"]
+PATCH_EDITS = ["change", "remove", "insert"]
+OUTCOMES = ["right", "needless warning", "lost, warned", "wrong, warned", "lost", "wrong"]
+TICKS = count()
+
+
+def stamp(value):
+    value.seen = f"tick {next(TICKS)}"
+    return value
+
+
+def read_earlier_name(fields):
+    """The first records had `amount` for `count`."""
+    if not isinstance(fields, dict) or "amount" not in fields:
+        return fields
+    return {name: each for name, each in fields.items() if name != "Count"} | {"count": fields["amount"]}
+
+
+def item_class(library, name, fields, features):
+    defaults = {"seen": ""} if "stamp" in features else {}
+    defaults |= {"note": "none"} if "default" in features else {}
+    hook = {"__attrs_post_init__" if library == "attrs" else "__post_init__": stamp} if "stamp" in features else {}
+    declared = [*fields.items(), *((each, str, default) for each, default in defaults.items())]
+    if library == "dataclass":
+        return dataclasses.make_dataclass(name, declared, namespace=hook)
+    if library == "attrs":
+        annotations = fields | dict.fromkeys(defaults, str)
+        return attrs.define(type(name, (), {"__annotations__": annotations, **defaults, **hook}))
+    if library == "msgspec":
+        rename = {"count": "Count"} if "alias" in features else None
+        return msgspec.defstruct(name, declared, namespace=hook, rename=rename, tag_field="type", tag=name)
+    validators = {"stamp": pydantic.model_validator(mode="after")(stamp)} if hook else {}
+    if "earlier name" in features:
+        validators["read"] = pydantic.model_validator(mode="before")(staticmethod(read_earlier_name))
+    aliased = {"count": (int, pydantic.Field(alias="Count"))} if "alias" in features else {}
+    optional = {each: (str, default) for each, default in defaults.items()} | {"type": (Literal[name], name)}
+    config = {"validate_by_name": True}
+    return pydantic.create_model(name, __config__=config, __validators__=validators, **fields | aliased | optional)
+
+
+@cache
+def models(library, shape, features):
+    """Returns the class of the record, and those of its items by name. The members of a union have the same fields."""
+    names = ["Goods", "Gift"] if "union" in features else ["Goods"]
+    kinds = {name: item_class(library, name, SHAPES[shape], features) for name in names}
+    item = kinds["Goods"] | kinds.get("Gift", kinds["Goods"])
+    by_count = pydantic.AfterValidator(lambda items: sorted(items, key=lambda each: each.count))
+    items = Annotated[list[item], by_count] if "sorting" in features else list[item]
+    fields = {"items": items, "saved": list[item], "by_name": dict[str, item], "main": item}
+    if library == "pydantic":
+        return pydantic.create_model("Cart", **fields), kinds
+    return (msgspec.defstruct if library == "msgspec" else dataclasses.make_dataclass)("Cart", fields.items()), kinds
+
+
+@dataclasses.dataclass
+class Item:
+    kind: str
+    values: dict
+    tag: int | None = None
+
+
+def mapped(cart, function):
+    """Applies a function to each item of a cart, which is given as a dictionary."""
+    lists = {name: [function(each) for each in cart[name]] for name in ("items", "saved")}
+    by_name = {name: function(each) for name, each in cart["by_name"].items()}
+    return lists | {"by_name": by_name, "main": function(cart["main"])}
+
+
+def items_of(cart):
+    return [*cart["items"], *cart["saved"], *cart["by_name"].values(), cart["main"]]
+
+
+def fields_of(cart):
+    return {name: getattr(cart, name) for name in ("items", "saved", "by_name", "main")}
+
+
+class Case:
+    """A model, a stored cart `before`, and the cart `after` one or two edits."""
+
+    def __init__(self, seed):
+        self.random = rng = random.Random(seed)
+        self.library, self.shape, self.way = rng.choice([*FEATURES]), rng.choice([*SHAPES]), rng.choice(WAYS)
+        self.features = tuple(each for each in FEATURES[self.library] if rng.random() < 0.35)
+        self.model, self.kinds = models(self.library, self.shape, self.features)
+        self.serials = count(1000)
+        items, saved = ([self.new_item() for _ in range(rng.randint(*size))] for size in ((2, 5), (0, 2)))
+        by_name = {"a": self.new_item(), "b": self.new_item()}
+        self.before = {"items": self.as_loaded(items), "saved": saved, "by_name": by_name, "main": self.new_item()}
+        for tag, each in enumerate(items_of(self.before)):
+            each.tag = tag
+        self.after = copy.deepcopy(self.before)
+        self.patch = {"changes": {}, "edits": {}}
+        self.edits = rng.sample(PATCH_EDITS if self.way == "patch" else EDITS, rng.randint(1, 2))
+        for each in self.edits:
+            (self.add_to_patch if self.way == "patch" else self.edit)(each)
+
+    def __repr__(self):
+        return f"{self.library} {self.shape} {self.features}, {self.way} {self.edits}: {self.before} -> {self.after}"
+
+    def as_loaded(self, items):
+        return sorted(items, key=lambda each: each.values["count"]) if "sorting" in self.features else items
+
+    def drawn(self, name, other_than=None):
+        if name in ("id", "sku"):
+            return next(self.serials) if name == "id" else f"sku-{next(self.serials)}"
+        choices = {"state": ["open", "paid", "sent"], "count": range(1, 6)}.get(name, [0.5 + it for it in range(20)])
+        return self.random.choice([each for each in choices if each != other_than])
+
+    def new_item(self):
+        return Item(self.random.choice([*self.kinds]), {name: self.drawn(name) for name in SHAPES[self.shape]})
+
+    def edit(self, edit):
+        rng, cart = self.random, self.after
+        container = rng.choice([cart["items"], cart["items"], cart["by_name"]])
+        places = list(container) if isinstance(container, dict) else list(range(len(container)))
+        place, item = rng.choice(places), rng.choice(items_of(cart))
+        plain = [name for name in item.values if name not in ("id", "sku")]
+        if edit in ("change", "change all", "rename"):
+            names = {"change": [rng.choice(plain)], "change all": plain, "rename": item.values.keys() & {"sku"}}[edit]
+            item.values |= {name: self.drawn(name, item.values[name]) for name in names}
+        elif edit == "shuffle":
+            rng.shuffle(cart["items"])
+        elif edit == "remove":
+            del container[place]
+        elif edit == "insert":
+            cart["items"].insert(rng.randint(0, len(cart["items"])), self.new_item())
+        elif edit == "replace":
+            container[place] = self.new_item()
+        elif rng.random() < 0.5:
+            cart["saved"].append(container.pop(place))
+        else:
+            cart["main"], container[place] = container[place], cart["main"]
+
+    def add_to_patch(self, edit):
+        if edit == "change" and self.library != "attrs":  # a path does not lead into an attrs class
+            self.patch["changes"]["by_name.a.count"] = self.after["by_name"]["a"].values["count"] = 9
+        elif edit == "remove" and self.library != "attrs":
+            removed = self.random.choice(self.before["items"])
+            self.after["items"] = [
+                each for each in self.after["items"] if each.values["count"] != removed.values["count"]
+            ]
+            self.patch["edits"]["remove_where"] = {"items": {"count": removed.values["count"]}}
+        else:
+            self.after["saved"].append(item := self.new_item())
+            self.patch["edits"].setdefault("append", {"saved": []})["saved"].append(self.built(item))
+
+    def built(self, item):
+        return self.kinds[item.kind](**item.values)
+
+    def stored(self, *, has_tags=True):
+        """The record, which lacks the defaults, and has the earlier name of a field."""
+
+        def document(item):
+            fields = json.loads(unchecked_json(self.built(item)))
+            fields.pop("note", None)
+            if "earlier name" in self.features:
+                fields["amount"] = fields.pop("Count" if "alias" in self.features else "count")
+            return fields | ({"tag": item.tag} if has_tags else {})
+
+        return json.dumps(mapped(self.before, document)).encode()
+
+    def edited(self, given, stored):
+        """Repeats the edits on the object that the application was given."""
+        source = load_model(self.model, stored) if self.way == "earlier get" else given
+        originals = items_of(fields_of(copy.deepcopy(source) if self.way == "deepcopy" else source))
+
+        def repeated(item):
+            if item.tag is None:
+                return self.built(item)
+            value, before = originals[item.tag], items_of(self.before)[item.tag].values
+            changes = {name: each for name, each in item.values.items() if each != before[name]}
+            value = copy.copy(value) if changes and self.way == "copy" else value
+            for name, each in changes.items():
+                setattr(value, name, each)
+            return value
+
+        cart = self.model(**mapped(self.after, repeated))
+        return load_model(self.model, unchecked_json(cart)) if self.way == "JSON" else cart
+
+    def written(self, stored):
+        """Returns the new record, and whether the write has warned of its unknown fields."""
+        writer = ModelWriter(self.model, "warn")
+        with warnings.catch_warnings(record=True, action="always", category=RingholdWarning) as caught:
+            if self.way == "patch":
+                text = ModelPatch(writer=writer, amounts=None, **self.patch).applied_to(b"key", stored)
+            else:
+                value = load_model(self.model, stored)
+                replace_cached_strings(given := remembered(stored, value))
+                text = writer.encode_over(stored, self.edited(value, stored), given)
+        return text, any("a new value at each read" not in str(each.message) for each in caught)
+
+    def is_determined(self, item):
+        """Whether the guide promises that an item gets its own tag, or none if it is new."""
+        if item.tag is None:
+            return self.shape == "id" or self.way == "patch"
+        before = items_of(self.before)[item.tag].values
+        has_key = self.shape == "key" and item.values["sku"] == before["sku"]
+        has_loaded_value = any(item.values[name] == each for name, each in before.items() if name != "count")
+        is_copy_in_place = self.way == "copy" and {*self.edits} <= {"change", "change all", "rename"}
+        is_given = self.way in ("in place", "patch")
+        return is_given or self.shape == "id" or has_key or (is_copy_in_place and has_loaded_value)
+
+    def results(self, text):
+        """Pairs each item with the tag that the new record has for it."""
+        items = items_of(self.after | {"items": self.as_loaded(self.after["items"])})
+        found = json.loads(text)
+        if "sorting" in self.features:
+            found["items"].sort(key=lambda each: each.get("Count", each.get("count")))
+        return list(zip(items, [each.get("tag") for each in items_of(found)], strict=True))
+
+    def outcome(self, text, has_warned):
+        """The worst of the `OUTCOMES` among the items."""
+        mistakes = {"lost" if tag is None else "wrong" for item, tag in self.results(text) if tag != item.tag}
+        if not mistakes:
+            return "needless warning" if has_warned else "right"
+        return max(mistakes, key=OUTCOMES.index) + ", warned" * has_warned
+
+
+if __name__ == "__main__":
+    cases = [Case(f"{sys.argv[1]}/{number}") for number in range(int(sys.argv[2]))]
+    outcomes = Counter(each.outcome(*each.written(each.stored())) for each in cases)
+    print("\n".join(f"{outcomes[each]:6} {each}" for each in OUTCOMES))

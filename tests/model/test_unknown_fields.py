@@ -1,0 +1,311 @@
+"""Updates through a model keep unknown fields, or say that they could not. test_list_updates.py has more examples."""
+
+import copy
+import json
+from collections import Counter, deque
+from dataclasses import dataclass, make_dataclass, replace
+from datetime import datetime
+from itertools import count
+from typing import Annotated, Any, Literal
+
+import attrs
+import pytest
+from model.cluster import client_of
+from model.known_edits import Case
+from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, OnErrorOmit, create_model, model_validator
+from support.virtual_time import virtual_time
+
+from ringhold import Codec, ModelMismatch, RingholdWarning
+from ringhold.api.client._models import trial_loads
+from ringhold.api.client._models.cached_strings import replace_cached_strings
+from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._models.model_writes import ModelWriter
+from ringhold.api.client._models.object_snapshots import remembered
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [pytest.param(range(150), marks=pytest.mark.long), pytest.param(range(150, 3000), marks=pytest.mark.exhaustive)],
+)
+def test_generated_edits_are_right_wherever_the_guide_promises_it(seeds):
+    """Few of the others go wrong without a warning, and a record without unknown fields causes no warning."""
+    outcomes = Counter()
+    for case in map(Case, seeds):
+        text, has_warned = case.written(case.stored())
+        assert all(tag == item.tag for item, tag in case.results(text) if case.is_determined(item)), case
+        assert not has_warned or not case.written(case.stored(has_tags=False))[1], case
+        outcomes[case.outcome(text, has_warned)] += 1
+    assert outcomes["lost"] + outcomes["wrong"] <= 0.05 * len(seeds), outcomes
+    assert outcomes["right"] >= 0.8 * len(seeds), outcomes
+
+
+def updated(model, document, change, on_loss="warn"):
+    """Assigns the result of `change` to the field `it`, and returns what is stored for that."""
+    stored = json.dumps({"it": document}).encode()
+    value = load_model(model, stored)
+    replace_cached_strings(given := remembered(stored, value))
+    value.it = change(value.it)
+    return json.loads(ModelWriter(model, on_loss).encode_over(stored, value, given))["it"]
+
+
+def holding(annotation):
+    return create_model("Holder", it=annotation)
+
+
+class User(BaseModel):
+    name: str
+    city: str
+
+
+ANN, BOB = {"name": "Ann", "city": "Rome", "admin": True}, {"name": "Bob", "city": "Bern", "admin": False}
+EVE = {"name": "Eve", "city": "Rome"}
+
+
+def eve_for_ann(users):
+    return [User.model_validate_json(json.dumps(EVE)), *users[1:]]
+
+
+def test_an_element_in_doubt_loses_its_unknown_fields_with_a_warning():
+    """The warning names the place and the remedy, and points to the application."""
+    model = holding(list[User])
+    with pytest.warns(RingholdWarning, match=r"in Holder\.it, .* dropped\. Edit .* in place, or .* `id`") as caught:
+        assert updated(model, [ANN, BOB], eve_for_ann) == [EVE, BOB]
+    assert [each.filename for each in caught] == [__file__]
+    assert updated(model, [ANN, BOB], eve_for_ann, "allow") == [EVE, BOB]
+    with pytest.raises(ModelMismatch, match=r"field 'it'.*dropped"):
+        updated(model, [ANN, BOB], eve_for_ann, "refuse")
+
+
+def test_a_doubt_is_reported_although_the_element_in_that_position_has_no_unknown_fields():
+    point = make_dataclass("Point", [("name", str), ("x", int), ("y", int)])
+    points = [{"name": "a", "x": 1, "y": 1}, {"name": "b", "x": 0, "y": 0}, {"name": "c", "x": 2, "y": 2, "tag": 1}]
+    with pytest.warns(RingholdWarning, match="dropped"):
+        updated(holding(list[point]), points, lambda found: [point("d", 2, 2), found[1]])
+
+
+def test_a_field_in_doubt_keeps_its_unknown_fields_and_is_never_refused():
+    with pytest.warns(RingholdWarning, match=r"in Holder\.it, .* it keeps"):
+        found = updated(holding(User), ANN, lambda _: User(name="Eve", city="Oslo"), "refuse")
+    assert found == {"name": "Eve", "city": "Oslo", "admin": True}
+
+
+@pytest.mark.parametrize(
+    ("change", "admins"),
+    [
+        (lambda users: users[1:], [False]),
+        (lambda users: [User(name="Eve", city="Oslo"), users[1]], [None, False]),
+        (lambda users: [*users, User(**EVE)], [True, False, None]),
+        (lambda users: [users[0].model_copy(update={"name": "Eve"}), users[1]], [True, False]),
+        (lambda _: [User(name="Bob", city="Oslo"), User(name="Ann", city="Kyiv")], [False, True]),
+        (lambda _: [{"name": "Bob", "city": "Oslo"}], [False]),
+    ],
+)
+def test_a_clear_edit_runs_undisturbed(change, admins):
+    assert [each.get("admin") for each in updated(holding(list[User]), [ANN, BOB], change, "refuse")] == admins
+
+
+class Renamed(User):
+    secret: str = Field("", exclude=True)
+
+    @model_validator(mode="before")
+    @classmethod
+    def read_town(cls, fields):
+        return fields | {"city": fields["town"]} if "town" in fields else fields
+
+
+@pytest.mark.parametrize("ann", [{"name": "Ann", "town": "Rome"}, {"name": "Ann", "city": "Rome", "secret": ""}])
+def test_a_field_that_the_model_reads_causes_no_doubt(ann):
+    assert updated(holding(list[Renamed]), [ann], lambda _: [Renamed(**EVE)], "refuse") == [EVE]
+
+
+def test_an_element_among_too_many_similar_ones_is_reported():
+    point = make_dataclass("Point", [("x", int), ("y", int), ("z", int)])
+    points = [{"x": each % 2, "y": each % 3, "z": 0, "tag": each} for each in range(48)]
+    with pytest.warns(RingholdWarning, match="dropped"):
+        updated(holding(list[point]), points, lambda found: [replace(each, z=1) for each in found[1:]])
+
+
+def test_a_new_id_causes_no_doubt_among_many_similar_elements():
+    event = make_dataclass("Event", [("id", int), ("level", int), ("code", int)])
+    events = [{"id": each, "level": 1, "code": 7, "tag": each} for each in range(20)]
+    assert updated(holding(list[event]), events, lambda _: [event(99, 1, 7)]) == [{"id": 99, "level": 1, "code": 7}]
+
+
+def test_an_id_that_contradicts_the_key_wins_with_a_warning():
+    task = make_dataclass("Task", [("id", int), ("title", str)])
+    tasks = [{"id": 1, "title": "wash", "tag": 1}, {"id": 2, "title": "cook", "tag": 2}]
+    with pytest.warns(RingholdWarning, match="it keeps"):
+        assert updated(holding(list[task]), tasks, lambda _: [task(1, "cook")]) == [tasks[0] | {"title": "cook"}]
+
+
+def test_copies_whose_numbers_come_to_equal_their_neighbours_stay_in_place():
+    """Other objects with these values continue the ones that they equal, with a warning."""
+    step = make_dataclass("Step", [("name", str), ("rank", int)])
+    model, steps = holding(list[step]), [{"name": "stir", "rank": 10 + each, "tag": each} for each in (1, 2)]
+    found = updated(model, steps, lambda found: [replace(each, rank=each.rank + 1) for each in found])
+    assert [each.get("tag") for each in found] == [1, 2]
+    with pytest.warns(RingholdWarning, match=r"it keeps|dropped"):
+        found = updated(model, steps, lambda _: [step("stir", 12), step("stir", 13)])
+    assert [each.get("tag") for each in found] == [2, None]
+
+
+def test_a_node_of_a_tree_is_recognized_at_another_depth():
+    class Node(BaseModel):
+        name: str
+        children: list["Node"] = []
+
+    def hoist(nodes):
+        (top,) = (Node.model_validate_json(each.model_dump_json()) for each in nodes)
+        return [top.children.pop(), top]
+
+    leaf = {"name": "leaf", "children": [], "tag": 3}
+    inner = {"name": "inner", "children": [leaf], "tag": 2}
+    top = {"name": "top", "children": [], "tag": 1}
+    assert updated(holding(list[Node]), [top | {"children": [inner]}], hoist) == [inner, top]
+
+
+def test_unchanged_digits_stay_in_an_element_in_doubt():
+    """Nothing else depends on the guess."""
+    line = make_dataclass("Line", [("sku", str), ("added", datetime)])
+    stored = {"sku": "ink", "added": "2027-01-01T10:00:00.123456789Z"}
+    found = updated(holding(list[line]), [stored], lambda lines: [line("pen", copy.deepcopy(lines[0].added))])
+    assert found == [stored | {"sku": "pen"}]
+
+
+Channels = list[OnErrorOmit[Literal["mail", "sms", "fax"]]]
+
+
+@pytest.mark.parametrize(
+    ("stored", "change", "expected"),
+    [
+        (["push"], sorted, ["push"]),
+        (["push", "fax"], lambda _: ["sms"], ["push", "sms"]),
+        (["push", "fax"], lambda _: [], []),
+    ],
+)
+def test_a_skipped_element_stays_until_all_visible_ones_are_removed(stored, change, expected):
+    assert updated(holding(Channels), stored, change) == expected
+
+
+def test_a_copy_of_a_list_keeps_its_skipped_elements_under_another_key():
+    found = updated(holding(dict[str, Channels]), {"home": ["push", "fax"]}, lambda it: {"work": list(it["home"])})
+    assert found == {"work": ["push", "fax"]}
+
+
+def without_zeros(found):
+    return (
+        {name: each for name, each in found.items() if each}
+        if isinstance(found, dict)
+        else type(found)(filter(None, found))
+    )
+
+
+@pytest.mark.parametrize("validator", [AfterValidator, BeforeValidator])
+@pytest.mark.parametrize(
+    ("annotation", "stored", "expected"),
+    [
+        (list[OnErrorOmit[int]], [0, "x", 1], ["x", 1]),
+        (set[int], [0, 1], [1]),
+        (tuple[int, ...], [0, 1], [1]),
+        (deque[int], [0, 1], [1]),
+        (dict[str, OnErrorOmit[int]], {"a": 0, "b": "x", "c": 1}, {"b": "x", "c": 1}),
+        (dict, {"a": 0, "c": 1}, {"c": 1}),
+        (Any, {"a": 0, "c": 1}, {"c": 1}),
+    ],
+)
+def test_what_a_validator_prunes_is_dropped(validator, annotation, stored, expected):
+    assert updated(holding(Annotated[annotation, validator(without_zeros)]), stored, copy.copy) == expected
+
+
+def loads_for(annotation, element, change, length):
+    loads = count()
+    model = holding(Annotated[list[annotation], AfterValidator(lambda found: (next(loads), found)[1])])
+    return updated(model, [element(each) for each in range(length)], change), next(loads)
+
+
+@pytest.mark.long
+def test_a_field_that_is_renamed_in_each_element_takes_a_constant_number_of_loads():
+    """The earlier name goes only where it would undo the edit."""
+
+    def move_every_other(users):
+        for each in users[::2]:
+            each.city = "Oslo"
+        return users
+
+    def user(number):
+        return {"name": f"user {number}", "town": "Rome", "admin": True}
+
+    (_, few), (found, many) = (loads_for(Renamed, user, move_every_other, each) for each in (4, 100))
+    assert many == few
+    assert found[:2] == [{"name": "user 0", "city": "Oslo", "admin": True}, user(1) | {"city": "Rome"}]
+
+
+def test_a_search_that_takes_too_many_loads_ends_with_a_warning(monkeypatch):
+    monkeypatch.setattr(trial_loads, "TRIALS_MAX", 1)
+    monkeypatch.setattr(trial_loads, "TRIAL_BYTES_MAX", 0)
+    stored = {"name": "Ann", "town": "Rome", "admin": True}
+    with pytest.warns(RingholdWarning, match="too many undeclared fields"):
+        found = updated(holding(Renamed), stored, lambda user: user.model_copy(update={"city": "Oslo"}))
+    assert found == {"name": "Ann", "city": "Oslo"}
+
+
+TICKS = count()
+
+
+@attrs.define
+class Line:
+    sku: str
+    quantity: int = 1
+
+
+@dataclass
+class Account:
+    name: str
+    lines: list[Line]
+    seen: int = 0
+
+    def __post_init__(self):
+        self.seen = next(TICKS)
+
+
+def renamed(account):
+    return replace(account, name="Ann", lines=[attrs.evolve(each) for each in account.lines])
+
+
+async def rename(txn):
+    txn.set("1", renamed((await txn.get("1")).value))
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_value_that_each_load_generates_changes_nothing_else():
+    stored = {"name": "ann", "plan": "paid", "lines": [{"sku": "pen", "quantity": 2, "discount": 10}]}
+    async with client_of() as client:
+        documents = client.namespace("a/").with_codec("json")
+        view = client.namespace("a/").with_codec(Codec.json(Account))
+        accounts = client.collection(Account, prefix="a/", on_loss="allow")
+        for write in (
+            lambda: view.update("1", renamed),
+            lambda: view.transaction(rename),
+            lambda: accounts.update("1", renamed),
+            lambda: accounts.transaction(rename),
+            lambda: accounts.patch("1", {"name": "Ann"}),
+            lambda: accounts.migrate(lambda document: document | {"name": "Ann"}),
+        ):
+            await documents.set("1", stored)
+            await write()
+            assert (await documents.get("1")).value | {"seen": 0} == stored | {"name": "Ann", "seen": 0}
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_view_reports_the_unknown_fields_that_it_drops():
+    hiding = create_model("Hiding", secret=(str, Field("", exclude=True)))
+    async with client_of() as client:
+        await client.set("users", json.dumps([ANN, BOB]))
+        with pytest.warns(RingholdWarning, match="in list, .* dropped"):
+            await client.with_codec(Codec.json(list[User])).update("users", eve_for_ann)
+        await client.set("hiding", '{"secret": "old", "admin": true}')
+        with pytest.warns(RingholdWarning, match="reads but does not write"):
+            await client.with_codec(Codec.json(hiding)).update("hiding", lambda _: hiding(secret="new"))
+        assert (await client.get("hiding")).value == b"{}"
