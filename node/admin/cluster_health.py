@@ -485,10 +485,11 @@ def outcome_problems(report: ClusterReport) -> Iterator[Problem]:
     }
     if not ratios:
         return
-    health = DEGRADED if max(ratios.values()) >= OUTCOMES_DEGRADED_RATIO else HEALTHY
     shown = listed([f"partition {partition} ({ratio:.0%})" for partition, ratio in sorted(ratios.items())])
     message = f"writes may fail with DEDUPE_FULL, because the table of request outcomes is nearly full in {shown}"
+    health = DEGRADED if max(ratios.values()) >= OUTCOMES_DEGRADED_RATIO else HEALTHY
     if report.topology.feature_level < OUTCOME_SWEEPS_LEVEL:
+        health = HEALTHY  # the remedy is a rolling upgrade, which waits for a healthy cluster after each node
         message += f". It is larger from feature level {OUTCOME_SWEEPS_LEVEL}"
     yield health, "OUTCOMES_NEARLY_FULL", message
 

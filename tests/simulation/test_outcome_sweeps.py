@@ -84,7 +84,7 @@ def test_a_table_grows_with_a_hot_key_and_empties_under_another_leader() -> None
     run(scenario, 3)
 
 
-def test_a_table_that_fills_up_is_reported_until_the_feature_level_is_raised() -> None:
+def test_a_table_that_fills_up_is_reported_and_degrades_only_an_upgraded_cluster() -> None:
     async def scenario(cluster: HealingCluster) -> None:
         releases = cluster.machines[0].environment.releases
         releases.choose = lambda _: OUTCOME_SWEEPS_LEVEL - 1
@@ -94,7 +94,7 @@ def test_a_table_that_fills_up_is_reported_until_the_feature_level_is_raised() -
         await increment(cluster, range(9, 10))
         assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"])
         assert "DEDUPE_FULL" in await increment(cluster, range(10, 25))
-        assert await health(cluster) == (CLUSTER_HEALTH_DEGRADED, ["OUTCOMES_NEARLY_FULL"])
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"]), "an upgrade can go on"
         assert warnings_logged(cluster) == 1
 
         releases.choose = lambda _: FEATURE_LEVEL
@@ -105,5 +105,10 @@ def test_a_table_that_fills_up_is_reported_until_the_feature_level_is_raised() -
         await cluster.change(raise_feature_level=True)
         assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
         assert sorted(await increment(cluster, range(25))) == list(range(1, 26))
+
+        await increment(cluster, range(25, 167))
+        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"])
+        await increment(cluster, range(167, 168))
+        assert await health(cluster) == (CLUSTER_HEALTH_DEGRADED, ["OUTCOMES_NEARLY_FULL"])
 
     run(scenario, 3)

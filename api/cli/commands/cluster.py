@@ -38,7 +38,7 @@ def show_health(
     moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED`, `INDEX_FAILED` and `CLOCK_SKEW`.
 
     Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
-    configured, or a restore is unfinished.
+    configured, a restore is unfinished, or a table of outcomes is so full that writes may fail.
 
     Exit code 2 (`NOT_SERVING`) means that some keys are unavailable (`NO_LEADER`, `NO_HEALTHY_REPLICA`, `DISK_FULL` if
     partitions refuse writes, or `RULES_OUTDATED` on all nodes), or that no node responds, in which case the error's
