@@ -51,6 +51,8 @@ OVERLOAD_ROWS = {
     "Writes, plain gRPC": overload.Trial("writes", "grpc", 3),
     "Writes, one `AsyncClient`": overload.Trial("writes", "async", 3),
     "Writes, 32 `AsyncClient`s": overload.Trial("writes", "many", 3),
+    "Batches, one `AsyncClient`": overload.Trial("batches", "async", 3),
+    "Batches, 32 `AsyncClient`s": overload.Trial("batches", "many", 3),
     "Queries, 32 `AsyncClient`s": overload.Trial("queries", "many", 3),
 }
 OVERLOAD_S = 8.0
@@ -125,8 +127,10 @@ def overload_table(runs: Mapping[str, Sequence[overload.OverloadRun]]) -> str:
         goodputs = [100 * run.goodput for run in rounds]
         shares = [f"{pick(goodputs):.0f}" for pick in (median, min, max)]
         refusal_s = median(overload.quantile(run.refusals_s, 0.99) for run in rounds)
-        lines.append([title, *shares, rounded(1000 * refusal_s) if refusal_s else ""])
-    header = ["", "Goodput, %", "Lowest round", "Highest round", "p99 of refusals, ms"]
+        recovery_s = max(run.recovery_s for run in rounds)
+        recovery = f"{recovery_s:.1f}" if recovery_s <= overload.RECOVERY_GIVE_UP_S else "none"
+        lines.append([title, *shares, rounded(1000 * refusal_s) if refusal_s else "", recovery])
+    header = ["", "Goodput, %", "Lowest round", "Highest round", "p99 of refusals, ms", "Slowest recovery, s"]
     return table(header, lines) + overload_faults(list(chain(*runs.values())))
 
 

@@ -13,8 +13,8 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from itertools import count, product
 from math import inf
@@ -244,25 +244,29 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     )
 
 
+@asynccontextmanager
+async def connected_load(cluster: Cluster, token: str, trial: Trial, numbers: Iterator[int]) -> AsyncIterator[Load]:
+    async with CALLERS[trial.caller](cluster.addresses, token) as send:
+        load = Load(send, trial.workload, numbers, cluster.cpu_s)
+        for _ in range(3 * MANY_CLIENTS if trial.caller == "many" else 3):
+            await load.one()
+        yield load
+
+
 async def measure(cluster: Cluster, token: str, trials: Sequence[Trial], seconds: float) -> list[OverloadRun]:
     """Run the trials in order, and print the result of each."""
     runs = []
     numbers = count(KEYS)  # lower numbers would rewrite the loaded values, which takes half the time
-    addresses = cluster.addresses
-    async with AsyncClient(addresses, token=token, timeout=60) as admin:
-        for workload, caller, factor in trials:
-            # Ringhold's clients merge pages themselves, so the nodes complete more of their queries.
-            reference = caller.replace("many", "async") if workload == "queries" else "grpc"
-            async with CALLERS[reference](addresses, token) as send:  # again for each trial: the capacity drifts
-                baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
-            print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
-            async with CALLERS[caller](addresses, token) as send:
-                load = Load(send, workload, numbers, cluster.cpu_s)
-                for _ in range(3 * MANY_CLIENTS if caller == "many" else 3):  # they connect
-                    await load.one()
+    async with AsyncClient(cluster.addresses, token=token, timeout=60) as admin:
+        for trial in trials:
+            # The capacity depends on the caller, and it drifts. New clients then send the load, without any history.
+            async with connected_load(cluster, token, trial, numbers) as load:
+                baseline = await load.baseline()
+            print(f"{trial.workload} by {trial.caller}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
+            async with connected_load(cluster, token, trial, numbers) as load:
                 await load.wait_for_rest()
-                runs.append(await overload(load, baseline, factor, seconds, admin))
-            print(f"  {caller:8} {runs[-1]}", flush=True)
+                runs.append(await overload(load, baseline, trial.factor, seconds, admin))
+            print(f"  {runs[-1]}", flush=True)
             gc.collect()
     return runs
 

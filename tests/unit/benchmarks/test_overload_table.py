@@ -30,8 +30,8 @@ def test_the_table_has_the_spread_and_every_fault():
     """A fault of one round shows although the median hides that round. Without faults, there is only the table."""
     good = OverloadRun(3, 0.9, 1, 1, Shares(1, 1), [0.2], 9, Counter(), recovery_s=1, elections=0, calls=50)
     bad = replace(good, goodput=0.1, errors=Counter(IN_DOUBT=2), recovery_s=inf, elections=1)
-    assert overload_table({"Writes": [good]}).endswith("| Writes | 90 | 90 | 90 | 200 |")
+    assert overload_table({"Writes": [good]}).endswith("| Writes | 90 | 90 | 90 | 200 | 1.0 |")
     assert overload_table({"Writes": [good, bad, good]}).endswith(
-        "| Writes | 90 | 10 | 90 | 200 |\n\n"
+        "| Writes | 90 | 10 | 90 | 200 | none |\n\n"
         "2 of 150 calls failed with `IN_DOUBT`. Leader changes: 1. Latency was still high 30 s after a load."
     )
