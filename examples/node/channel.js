@@ -19,8 +19,12 @@ export function connect(endpoints) {
   const credentials = grpc.credentials.createInsecure();
   const channel = new grpc.Channel(target, credentials, {
     "grpc.service_config": readFileSync(new URL("../service-config-with-ids.json", import.meta.url), "utf8"),
+    "grpc.service_config_disable_resolution": 1, // otherwise, a config from DNS would replace this one
     "grpc-node.retry_max_attempts_limit": 15,
-    "grpc.per_rpc_retry_buffer_size": 4 << 20,
+    // gRPC retries only what fits in both buffers. The largest request has 4 MiB, plus its framing.
+    "grpc.per_rpc_retry_buffer_size": 5 << 20,
+    "grpc.retry_buffer_size": Number.MAX_SAFE_INTEGER,
+    // Use keepalive only with retries: a ping fails the calls on a connection that a node is closing.
     "grpc.keepalive_time_ms": 10_000,
     "grpc.keepalive_timeout_ms": 3_000,
     "grpc.enable_http_proxy": 0,

@@ -18,7 +18,9 @@ def open_channel(target: str) -> grpc.Channel:
 def _options() -> list[tuple[str, Any]]:
     return [
         ("grpc.service_config", (Path(__file__).parents[1] / "service-config-with-ids.json").read_text()),
-        ("grpc.per_rpc_retry_buffer_size", 4 << 20),
+        ("grpc.service_config_disable_resolution", 1),  # a config from DNS must not replace this one
+        # gRPC retries only what fits in this buffer. The largest request has 4 MiB, plus its headers.
+        ("grpc.per_rpc_retry_buffer_size", 5 << 20),
         ("grpc.keepalive_time_ms", 10_000),
         ("grpc.keepalive_timeout_ms", 3_000),
         ("grpc.http2.ping_timeout_ms", 3_000),

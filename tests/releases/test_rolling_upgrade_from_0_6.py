@@ -8,7 +8,7 @@ from releases.rolling_upgrades import load_program, replace_nodes, run_command
 from support.changing_cluster import changing_cluster
 from support.nodes import wait_until
 from support.releases import FORMAT_7
-from support.stock_clients import GUIDE_CONFIG, PLAIN_STUBS, ClientProcess, StockClient, summarize
+from support.stock_clients import CONFIG_WITHOUT_IDS, PLAIN_STUBS, ClientProcess, StockClient, summarize
 
 pytestmark = pytest.mark.exhaustive
 
@@ -21,7 +21,7 @@ ARRIVAL_S_MAX = 2.0
 
 
 def start(name, command, cluster, folder):
-    client = StockClient(name, command, [node.grpc for node in cluster.nodes], GUIDE_CONFIG)
+    client = StockClient(name, command, [node.grpc for node in cluster.nodes], CONFIG_WITHOUT_IDS)
     return ClientProcess(client, "load", PAUSE_MS, folder)
 
 

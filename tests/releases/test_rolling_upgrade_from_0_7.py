@@ -21,7 +21,7 @@ from releases.retried_writes import (
 from releases.rolling_upgrades import replace_nodes
 from support.changing_cluster import changing_cluster
 from support.releases import RELEASE_0_7
-from support.stock_clients import GUIDE_CONFIG
+from support.stock_clients import CONFIG_WITHOUT_IDS
 
 from ringhold import __version__
 
@@ -31,7 +31,7 @@ PYTHON_CLIENTS = {"0.7.0": RELEASE_0_7, __version__: None}
 
 
 def channel_without_ids(target):
-    return grpc.insecure_channel(target, [("grpc.service_config", GUIDE_CONFIG), ("grpc.enable_http_proxy", 0)])
+    return grpc.insecure_channel(target, [("grpc.service_config", CONFIG_WITHOUT_IDS), ("grpc.enable_http_proxy", 0)])
 
 
 def check_that_the_order_matters(gateways):

@@ -3,10 +3,12 @@
 A client is a program in any language, with the arguments `ENDPOINTS SERVICE_CONFIG MODE NUMBER`. If SERVICE_CONFIG is
 empty, it opens its channel with the function of the guide. Otherwise the channel has that config and no interceptor.
 
-In two modes, it prints the line `SERVICE/METHOD BEGAN_MS CODE MESSAGE` for each call, with the Unix time and the
+In three modes, it prints the line `SERVICE/METHOD BEGAN_MS CODE MESSAGE` for each call, with the Unix time and the
 numeric status. The services are called `store` and `kv`.
 
 * `burst`: for each service, start NUMBER Sets at once, with a deadline of 120 s.
+* `large-burst`: start NUMBER Sets of `store` at once, with a deadline of 60 s. A further argument gives the size of
+  their values.
 * `load`: until stdin ends, four workers for each service call Set, Get, GetByIndex and Delete for a new key, with a
   deadline of 10 s, and then pause for NUMBER milliseconds. After a failure, a worker goes on with the next key.
 
@@ -53,8 +55,8 @@ def guide_block(language: str) -> str:
     return block
 
 
-GUIDE_CONFIG = guide_block("json")
-"""The first config, which needs no request IDs."""
+CONFIG_WITHOUT_IDS = (ROOT / "examples" / "service-config.json").read_text()
+"""The config for the time of an upgrade, which retries no writes."""
 
 
 @dataclass(frozen=True)
@@ -66,8 +68,8 @@ class StockClient:
     folder: Path | None = None
     """The working directory, from which the examples in Go and Java find their config."""
 
-    def command_for(self, mode: str, number: int) -> list[str]:
-        return [*self.command, ",".join(self.endpoints), self.service_config, mode, str(number)]
+    def command_for(self, mode: str, *numbers: int) -> list[str]:
+        return [*self.command, ",".join(self.endpoints), self.service_config, mode, *map(str, numbers)]
 
 
 @dataclass(frozen=True)
@@ -82,12 +84,12 @@ class Call:
 class ClientProcess:
     """A running client, and the calls that it has finished."""
 
-    def __init__(self, client: StockClient, mode: str, number: int, folder: Path) -> None:
+    def __init__(self, client: StockClient, mode: str, number: int, folder: Path, *further: int) -> None:
         self.name = client.name
         self._output = Path(mkdtemp(dir=folder), "calls")
         self._errors = self._output.with_name("errors")
         self._calls: list[Call] = []
-        command = client.command_for(mode, number)
+        command = client.command_for(mode, number, *further)
         with self._output.open("w") as output, self._errors.open("w") as errors:
             self._process = subprocess.Popen(
                 command, cwd=client.folder, stdin=subprocess.PIPE, stdout=output, stderr=errors
@@ -140,6 +142,32 @@ class Situations:
             process.kill()
         assert Counter(call.service for call in calls) == dict.fromkeys(SERVICES, BURST_CALLS)
         return {client.name: calls}
+
+    def large_burst(self, client: StockClient, count: int, value_bytes: int) -> dict[str, list[Call]]:
+        with self._large_burst(client, count, value_bytes) as process:
+            return {client.name: process.finish()}
+
+    def kill_in_large_burst(self, client: StockClient, count: int, value_bytes: int) -> dict[str, list[Call]]:
+        node = self.nodes[0]
+        with self._large_burst(client, count, value_bytes) as process:
+            wait_until(lambda: bool(process.calls()), "the first call has ended")
+            node.kill()
+            ended_before = len(process.calls())
+            calls = process.finish()
+        node.start()
+        self.wait_until_healthy(self.nodes)
+        assert ended_before < count, "the burst was over before the node was killed"
+        return {client.name: calls}
+
+    @contextmanager
+    def _large_burst(self, client: StockClient, count: int, value_bytes: int) -> Iterator[ClientProcess]:
+        self.wait_until_healthy(self.nodes)
+        process = ClientProcess(client, "large-burst", count, self._folder, value_bytes)
+        try:
+            yield process
+            assert len(process.calls()) == count
+        finally:
+            process.kill()
 
     def rolling_restart(self, clients: Sequence[StockClient]) -> dict[str, list[Call]]:
         with self._load(clients) as calls:

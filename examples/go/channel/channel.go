@@ -19,7 +19,8 @@ import (
 )
 
 // Open returns a channel that gives each call a request ID, and retries writes as well as reads. It takes a DNS name
-// with a port, or a list of addresses separated by commas.
+// with a port, or a list of addresses separated by commas. It reads the service config relative to the working
+// directory.
 func Open(endpoints string) (*grpc.ClientConn, error) {
 	serviceConfig, err := os.ReadFile("../service-config-with-ids.json")
 	if err != nil {
@@ -28,8 +29,10 @@ func Open(endpoints string) (*grpc.ClientConn, error) {
 	return Dial(endpoints,
 		grpc.WithChainUnaryInterceptor(addRequestID),
 		grpc.WithDefaultServiceConfig(string(serviceConfig)),
+		grpc.WithDisableServiceConfig(), // Otherwise, a config from DNS would replace this one.
 		grpc.WithMaxCallAttempts(15),
-		grpc.WithDefaultCallOptions(grpc.MaxRetryRPCBufferSize(4<<20)),
+		// gRPC retries only what fits in this buffer. The largest request has 4 MiB, plus its framing.
+		grpc.WithDefaultCallOptions(grpc.MaxRetryRPCBufferSize(5<<20)),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 3 * time.Second}),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithNoProxy(),

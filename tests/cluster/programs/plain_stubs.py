@@ -55,6 +55,13 @@ def burst(service: str, stub, requests, count: int) -> None:
         report(f"{service}/Set", began, call)
 
 
+def large_burst(store: DistributedStorageEngineStub, count: int, value_bytes: int) -> None:
+    began, value = time.time(), os.urandom(value_bytes)
+    calls = [store.Set.future(store_pb2.SetRequest(key=new_id(), value=value), timeout=60) for _ in range(count)]
+    for call in calls:
+        report("store/Set", began, call)
+
+
 def work(service: str, stub, requests, pause_ms: int, ended: threading.Event) -> None:
     while not ended.wait(pause_ms / 1000):
         for method, request in requests(new_id()).items():
@@ -86,10 +93,13 @@ def open_channel(target: str, service_config: str) -> grpc.Channel:
     return grpc.insecure_channel(target, [("grpc.service_config", service_config), ("grpc.enable_http_proxy", 0)])
 
 
-def main(endpoints: str, service_config: str, mode: str, number: str) -> None:
+def main(endpoints: str, service_config: str, mode: str, number: str, value_bytes: str = "0") -> None:
     with open_channel(f"ipv4:{endpoints}", service_config) as channel:
         if mode == "remote":
             remote(DistributedStorageEngineStub(channel))
+            return
+        if mode == "large-burst":
+            large_burst(DistributedStorageEngineStub(channel), int(number), int(value_bytes))
             return
         services = [
             ("store", DistributedStorageEngineStub(channel), store_requests),

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
-from threading import Event
+from threading import Barrier, Event
 
 import grpc
 import pytest
@@ -18,15 +18,18 @@ from external.languages.remote import OK, RemoteClient, remote_client
 from support.nodes import wait_until
 from support.ports import free_ports
 from support.proxies import nginx
-from support.stock_clients import GUIDE_CONFIG, WITH_IDS, StockClient
+from support.stock_clients import CONFIG_WITHOUT_IDS, WITH_IDS, StockClient
 
 from ringhold.api.errors import Code
+from ringhold.api.limits import Limits
 from ringhold.api.proto.api.distributed_storage_engine_pb2 import DeleteRequest, GetRequest, SetRequest
 
 LANGUAGES = ("Go", "Node.js", "Java", "Python")
 PUSHBACK_MS = 700
 """Longer than any pause of the service config."""
 MIB = 1024 * 1024
+LARGE_CALLS = 6
+"""With 3 MiB each, they exceed the 16 MiB that grpc-js and grpc-java buffer for a channel by default."""
 
 
 @dataclass(frozen=True)
@@ -41,6 +44,7 @@ class ScriptedServer(grpc.GenericRpcHandler):
     def __init__(self) -> None:
         self.endpoints: list[str] = []
         self.attempts: dict[bytes, list[Attempt]] = defaultdict(list)
+        self.large_calls = Barrier(LARGE_CALLS)
 
     def service(self, call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
         return grpc.unary_unary_rpc_method_handler(self._serve) if call.method.startswith("/api.") else None
@@ -51,6 +55,9 @@ class ScriptedServer(grpc.GenericRpcHandler):
         self.attempts[key].append(Attempt(request_ids, time.monotonic()))
         match key.decode().split(",")[len(self.attempts[key]) - 1].split():
             case ["unavailable"]:
+                context.abort(grpc.StatusCode.UNAVAILABLE, "the node is cut off")
+            case ["unavailable", "together"]:
+                self.large_calls.wait(context.time_remaining())
                 context.abort(grpc.StatusCode.UNAVAILABLE, "the node is cut off")
             case ["overloaded", pushback_ms]:
                 context.set_trailing_metadata([("grpc-retry-pushback-ms", pushback_ms)])
@@ -71,7 +78,7 @@ def server() -> Iterator[ScriptedServer]:
     """It has two addresses, so that nginx has another one to try."""
     scripted = ScriptedServer()
     with ThreadPoolExecutor(16) as pool:
-        running = grpc.server(pool, [scripted])
+        running = grpc.server(pool, [scripted], options=[("grpc.max_receive_message_length", -1)])
         scripted.endpoints = [f"127.0.0.1:{running.add_insecure_port('127.0.0.1:0')}" for _ in range(2)]
         running.start()
         yield scripted
@@ -103,8 +110,8 @@ def guided(client: StockClient) -> Iterator[RemoteClient]:
 
 @pytest.fixture(scope="module")
 def alone(client: StockClient) -> Iterator[RemoteClient]:
-    """It has the first config, and no interceptor."""
-    with remote_client(replace(client, service_config=GUIDE_CONFIG)) as remote:
+    """It has the config without IDs, and no interceptor."""
+    with remote_client(replace(client, service_config=CONFIG_WITHOUT_IDS)) as remote:
         yield remote
 
 
@@ -122,6 +129,30 @@ def test_each_call_has_one_id(guided: RemoteClient, server: ScriptedServer) -> N
     assert len(seen) == len(requests)
 
 
+def test_the_largest_request_is_retried(guided: RemoteClient, server: ScriptedServer) -> None:
+    """The libraries count its framing or its headers against their buffer for a call."""
+    request = SetRequest(key=new_key("unavailable"), value=bytes(3 * MIB))
+    request.value += bytes(Limits().message_bytes_max - request.ByteSize())
+    assert request.ByteSize() == Limits().message_bytes_max
+    assert (guided.call(request).code, len(server.attempts[request.key])) == (OK, 2)
+
+
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_calls_are_retried_however_much_is_in_flight(
+    language: str, clients: dict[str, StockClient], server: ScriptedServer
+) -> None:
+    """Their first attempts fail once all have arrived."""
+    server.large_calls.reset()
+    requests = [SetRequest(key=new_key("unavailable together"), value=bytes(3 * MIB)) for _ in range(LARGE_CALLS)]
+    with (
+        remote_client(replace(clients[language], endpoints=server.endpoints)) as remote,
+        ThreadPoolExecutor(LARGE_CALLS) as pool,
+    ):
+        assert remote.call(GetRequest(key=new_key())).code == OK  # the client has started
+        assert [answer.code for answer in pool.map(remote.call, requests)] == [OK] * LARGE_CALLS
+    assert [len(server.attempts[request.key]) for request in requests] == [2] * LARGE_CALLS
+
+
 def test_the_callers_own_id_is_kept(guided: RemoteClient, server: ScriptedServer) -> None:
     """The interceptor adds no second one."""
     key = new_key("unavailable")
@@ -132,7 +163,7 @@ def test_the_callers_own_id_is_kept(guided: RemoteClient, server: ScriptedServer
 @pytest.mark.parametrize(
     ("failure", "code"), [("unavailable", Code.UNAVAILABLE), ("overloaded 1", Code.RESOURCE_EXHAUSTED)]
 )
-def test_the_first_config_repeats_no_write(
+def test_the_config_without_ids_repeats_no_write(
     failure: str, code: Code, alone: RemoteClient, server: ScriptedServer
 ) -> None:
     """It repeats a read."""
@@ -154,8 +185,8 @@ def test_a_refused_write_waits_as_long_as_the_node_says(guided: RemoteClient, se
     ("config", "kind", "code", "attempts"),
     [
         (WITH_IDS, SetRequest, OK, 2),
-        (GUIDE_CONFIG, SetRequest, Code.DEADLINE_EXCEEDED, 1),
-        (GUIDE_CONFIG, GetRequest, OK, 2),
+        (CONFIG_WITHOUT_IDS, SetRequest, Code.DEADLINE_EXCEEDED, 1),
+        (CONFIG_WITHOUT_IDS, GetRequest, OK, 2),
     ],
     ids=["write with an ID", "write without an ID", "read"],
 )
@@ -187,7 +218,7 @@ def test_a_write_is_not_repeated_when_nginx_ends_its_connection(
     key = new_key("silent")
     with (
         nginx(server.endpoints, tmp_path) as address,
-        remote_client(replace(clients[language], endpoints=[address], service_config=GUIDE_CONFIG)) as alone,
+        remote_client(replace(clients[language], endpoints=[address], service_config=CONFIG_WITHOUT_IDS)) as alone,
         ThreadPoolExecutor() as pool,
     ):
         write = pool.submit(alone.call, SetRequest(key=key))
@@ -202,6 +233,6 @@ def test_nginx_passes_a_write_on_if_it_cannot_connect(
 ) -> None:
     """Nothing was sent to the dead node, so the write needs no ID."""
     with nginx([f"127.0.0.1:{free_ports(1)[0]}", *server.endpoints], tmp_path) as address:
-        client = replace(clients["Go"], endpoints=[address], service_config=GUIDE_CONFIG)
+        client = replace(clients["Go"], endpoints=[address], service_config=CONFIG_WITHOUT_IDS)
         with remote_client(client) as alone:
             assert [alone.call(SetRequest(key=new_key())).code for _ in range(3)] == [OK] * 3

@@ -17,7 +17,7 @@ from external.languages.proxy import losing_proxy, proxy_to
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, running_nodes
 from support.ports import free_ports
-from support.stock_clients import GUIDE, GUIDE_CONFIG
+from support.stock_clients import CONFIG_WITHOUT_IDS, GUIDE
 
 from ringhold import Client, RequestOutcome, Set, Tls
 from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest
@@ -108,9 +108,9 @@ def test_the_retry_policy_of_grpc_counts_a_lost_response_once(language: str, dev
     assert len(proxy.lost) == 1
 
 
-def test_the_first_config_does_not_repeat_a_write_without_an_id(dev: str) -> None:
+def test_the_config_without_ids_does_not_repeat_a_write_without_an_id(dev: str) -> None:
     """The response is lost, so the call fails, and the write has taken effect once."""
-    options = [("grpc.service_config", GUIDE_CONFIG)]
+    options = [("grpc.service_config", CONFIG_WITHOUT_IDS)]
     with (
         proxy_to(grpc.insecure_channel(dev)) as proxy,
         grpc.insecure_channel(proxy.address, options) as channel,

@@ -27,6 +27,7 @@ import java.util.ArrayList;
 import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Random;
 import java.util.UUID;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CountDownLatch;
@@ -105,6 +106,20 @@ public final class Load {
       for (Call call : calls) {
         call.report();
       }
+    }
+  }
+
+  private static void largeBurst(ManagedChannel channel, int count, int valueBytes) throws InterruptedException {
+    byte[] value = new byte[valueBytes];
+    new Random().nextBytes(value);
+    var set = ringhold.api.SetRequest.newBuilder().setValue(ByteString.copyFrom(value));
+    List<Call> calls = new ArrayList<>();
+    for (int number = 0; number < count; number++) {
+      var step = new Step<>("store/Set", DistributedStorageEngineGrpc.getSetMethod(), set.setKey(newId()).build());
+      calls.add(step.start(channel, 60));
+    }
+    for (Call call : calls) {
+      call.report();
     }
   }
 
@@ -196,6 +211,7 @@ public final class Load {
     ManagedChannel channel = open(args[0], args[1]);
     switch (args[2]) {
       case "burst" -> burst(channel, Integer.parseInt(args[3]));
+      case "large-burst" -> largeBurst(channel, Integer.parseInt(args[3]), Integer.parseInt(args[4]));
       case "load" -> load(channel, Integer.parseInt(args[3]));
       case "remote" -> remote(channel);
       default -> throw new IllegalArgumentException(args[2]);

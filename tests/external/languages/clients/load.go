@@ -91,6 +91,22 @@ func burst(nodes *grpc.ClientConn, count int) {
 	}
 }
 
+func largeBurst(nodes *grpc.ClientConn, count int, valueBytes string) error {
+	size, err := strconv.Atoi(valueBytes)
+	if err != nil {
+		return err
+	}
+	store, value := api.NewDistributedStorageEngineClient(nodes), make([]byte, size)
+	rand.Read(value)
+	var calls sync.WaitGroup
+	for range count {
+		set := newStep("store/Set", store.Set, &api.SetRequest{Key: newID(), Value: value})
+		calls.Go(func() { set.run(60 * time.Second) })
+	}
+	calls.Wait()
+	return nil
+}
+
 func load(nodes *grpc.ClientConn, pause time.Duration) error {
 	var ended atomic.Bool
 	var workers sync.WaitGroup
@@ -153,7 +169,7 @@ func remote(nodes *grpc.ClientConn) error {
 		"Delete": newMethod(store.Delete), "GetByIndex": newMethod(store.GetByIndex),
 	}
 	lines := bufio.NewScanner(os.Stdin)
-	lines.Buffer(nil, 8<<20)
+	lines.Buffer(nil, 16<<20)
 	for lines.Scan() {
 		go obey(methods, strings.Fields(lines.Text()))
 	}
@@ -181,6 +197,8 @@ func main() {
 	switch os.Args[3] {
 	case "burst":
 		burst(nodes, number)
+	case "large-burst":
+		err = largeBurst(nodes, number, os.Args[5])
 	case "load":
 		err = load(nodes, time.Duration(number)*time.Millisecond)
 	case "remote":

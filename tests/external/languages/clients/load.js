@@ -1,12 +1,12 @@
 // A client for support/stock_clients.py, with the channel of examples/node. The test copies it there.
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import grpc from "@grpc/grpc-js";
 import { SERVICES, call, connect } from "./channel.js";
 
 const WORKERS_PER_SERVICE = 4;
-const [endpoints, serviceConfig, mode, number] = process.argv.slice(2);
+const [endpoints, serviceConfig, mode, number, valueBytes] = process.argv.slice(2);
 const { close, ...clients } = serviceConfig ? connectWithConfigAlone() : connect(endpoints);
 const newId = () => Buffer.from(randomUUID());
 
@@ -71,6 +71,9 @@ if (mode === "burst") {
   for (const service of services) {
     await times(Number(number), () => run(service, "Set", REQUESTS[service](newId()).Set, 120_000));
   }
+} else if (mode === "large-burst") {
+  const value = randomBytes(Number(valueBytes));
+  await times(Number(number), () => run("store", "Set", { key: newId(), value }, 60_000));
 } else if (mode === "remote") {
   for await (const line of createInterface({ input: process.stdin })) obey(line);
 } else {

@@ -38,15 +38,18 @@ public final class Channels {
 
   /**
    * Returns a channel that gives each call a request ID, and retries writes as well as reads. It takes a DNS name with
-   * a port, or a list of addresses separated by commas.
+   * a port, or a list of addresses separated by commas. It reads the service config relative to the working directory.
    */
   public static ManagedChannel open(String endpoints) throws IOException {
     String serviceConfig = Files.readString(Path.of("../service-config-with-ids.json"));
     return Grpc.newChannelBuilder(target(endpoints), InsecureChannelCredentials.create())
         .intercept(new RequestIds())
         .defaultServiceConfig(new Gson().fromJson(serviceConfig, new TypeToken<Map<String, ?>>() {}))
+        .disableServiceConfigLookUp() // otherwise, a config from DNS could replace this one
         .maxRetryAttempts(15)
-        .perRpcBufferLimit(4 << 20)
+        // gRPC retries only what fits in both buffers. The largest request has 4 MiB, plus its framing.
+        .perRpcBufferLimit(5 << 20)
+        .retryBufferSize(Long.MAX_VALUE)
         .keepAliveTime(10, TimeUnit.SECONDS)
         .keepAliveTimeout(3, TimeUnit.SECONDS)
         .build();
