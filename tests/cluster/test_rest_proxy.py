@@ -1,4 +1,4 @@
-"""The REST API of a real node behind nginx with its default settings and gzip, and with `fetch` of Node.js."""
+"""The REST API of a real node behind nginx with the settings of the reference and gzip, and with `fetch` of Node.js."""
 
 import json
 import os
@@ -22,6 +22,7 @@ daemon off; master_process off; pid pid; events {{}}
 http {{
     access_log off; gzip on; gzip_types application/json application/octet-stream;
     client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
+    client_max_body_size 0; large_client_header_buffers 4 64k;
     server {{ listen 127.0.0.1:{port}; location / {{ proxy_pass http://{node}; }} }}
 }}
 """
@@ -74,6 +75,18 @@ def test_each_event_passes_at_once(proxy, client):
         client.set("watched", "new")
         data = next(line for line in events if line.startswith(b"data: "))
     assert json.loads(data[6:])[0]["record"]["value"] == "new"
+
+
+def test_the_longest_key_and_a_large_batch_pass(proxy, client):
+    """With its default settings, nginx answers 414 and 413."""
+    with asking(proxy, "PUT", "/v1/kv/" + "%C3%A4" * 2048, b"long") as answer:
+        assert answer.status < 300
+    assert client.get("ä" * 2048).value == b"long"
+    operations = [{"op": "set", "key": f"large/{number}", "value": "x" * 600_000} for number in range(2)]
+    body, headers = json.dumps({"operations": operations}), {"Content-Type": "application/json"}
+    with asking(proxy, "POST", "/v1/batch", body, headers) as answer:
+        assert answer.status == 200, answer.read()
+    assert len(client.get("large/1").value) == 600_000
 
 
 def test_an_etag_that_gzip_has_weakened_is_a_condition(proxy, client):

@@ -40,6 +40,22 @@ listen ringhold
 """The check has HAProxy's default method and version."""
 
 
+def path_of(program: str) -> str:
+    path = shutil.which(program, path=f"{os.environ['PATH']}:/usr/sbin")
+    assert path is not None, f"install {program}, for example with make grpc-tools"
+    return path
+
+
+def nginx_version() -> tuple[int, ...]:
+    printed = subprocess.check_output([path_of("nginx"), "-v"], stderr=subprocess.STDOUT, text=True)
+    return tuple(map(int, re.findall(r"\d+", printed)[:3]))
+
+
+def without_tls(config: str) -> str:
+    config = re.sub(r"^ *(grpc_)?ssl_.*\n", "", config, flags=re.MULTILINE)
+    return config.replace(" ssl;", ";").replace("grpcs://", "grpc://")
+
+
 @contextmanager
 def running_proxy(command: Sequence[str], folder: Path, port: int) -> Iterator[str]:
     """Runs a proxy in `folder` during the block. Yields its address once it listens."""
@@ -49,9 +65,7 @@ def running_proxy(command: Sequence[str], folder: Path, port: int) -> Iterator[s
         with socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", port)) == 0
 
-    program = shutil.which(command[0], path=f"{os.environ['PATH']}:/usr/sbin")
-    assert program is not None, f"install {command[0]}, for example with make grpc-tools"
-    with subprocess.Popen([program, *command[1:]], cwd=folder) as process:
+    with subprocess.Popen([path_of(command[0]), *command[1:]], cwd=folder) as process:
         try:
             wait_until(is_listening, f"{command[0]} listens")
             yield f"127.0.0.1:{port}"
@@ -60,12 +74,18 @@ def running_proxy(command: Sequence[str], folder: Path, port: int) -> Iterator[s
 
 
 @contextmanager
-def nginx(nodes: Sequence[str], folder: Path) -> Iterator[str]:
-    """Runs nginx with the guide's configuration in front of the nodes. Yields its address."""
+def nginx(nodes: Sequence[str], folder: Path, certificates: Path | None = None) -> Iterator[str]:
+    """Runs nginx with the guide's configuration in front of the nodes. Yields its address.
+
+    `certificates` is a directory with the files that the guide names. Without it, neither side uses TLS.
+    """
     (port,) = free_ports(1)
     servers_with_same_options = r"server 10\.0\.0\.1:50051(.*);\n(?: *server 10\.0\.0\.\d:50051\1;\n)+"
     upstream = "".join(rf"server {node}\1;\n" for node in nodes)
     guide = re.sub(servers_with_same_options, upstream, guide_block("nginx"))
+    guide = without_tls(guide) if certificates is None else guide.replace("/etc/nginx/certs", str(certificates))
+    if nginx_version() < (1, 25, 1):
+        guide = re.sub(r";\n *http2 on;", " http2;", guide)
     guide = guide.replace("listen 50051", f"listen 127.0.0.1:{port}")
     assert "50051" not in guide
     (folder / "conf").write_text(NGINX_CONFIG.format(guide=guide))

@@ -1,15 +1,18 @@
 """Calls through nginx and HAProxy, which share connections among clients and judge a node by its answers."""
 
 import asyncio
+import uuid
 from collections import Counter
 
 import grpc
 import pytest
 from support.grpc_servers import SERVICE, add_service, echo
+from support.node_certificates import certificates
 from support.nodes import FEW_PARTITIONS, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 from support.proxies import haproxy, haproxy_checks, nginx
 
+from ringhold import Client, Tls
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.node.server.http2.config import Http2Config
@@ -69,6 +72,30 @@ async def codes_of_writes(kv, count):
 
 async def test_concurrent_calls_succeed(kv):
     assert await codes_of_writes(kv, 100) == {grpc.StatusCode.OK: 100}
+
+
+def test_nginx_reaches_a_node_with_tls_and_users(tmp_path_factory):
+    """It passes the token on, and refuses a node whose certificate is from another CA."""
+    folder = tmp_path_factory.mktemp("tls")
+    (node,) = node_processes(folder, 1, FEW_PARTITIONS)
+    node.certificates = certificates(folder / "certs", node.name, "proxy")
+
+    def code_of_write(trusted, token):
+        credentials = grpc.ssl_channel_credentials((trusted / "ca.crt").read_bytes())
+        with (
+            nginx([node.grpc], tmp_path_factory.mktemp("nginx"), trusted) as address,
+            grpc.secure_channel(address, credentials, [*OPTIONS, ("grpc.default_authority", "localhost")]) as channel,
+        ):
+            metadata = [("authorization", f"Bearer {token}"), ("ringhold-request-id", uuid.uuid4().hex)]
+            request = kv_pb2.SetRequest(key=b"k")
+            return kv_pb2_grpc.KVStub(channel).Set.future(request, metadata=metadata, timeout=TIMEOUT_S).code()
+
+    with running_nodes([node]):
+        with Client(node.grpc, tls=Tls(ca_file=node.certificates / "ca.crt"), timeout=TIMEOUT_S) as client:
+            token = client.admin.create_user("root", roles=["admin"])
+        assert code_of_write(node.certificates, token) is grpc.StatusCode.OK
+        assert code_of_write(node.certificates, "wrong" * 8) is grpc.StatusCode.UNAUTHENTICATED
+        assert code_of_write(certificates(folder / "other", "proxy"), token) is grpc.StatusCode.UNAVAILABLE
 
 
 def test_the_default_check_of_haproxy_tells_which_nodes_are_ready(nodes, tmp_path_factory):

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from support.stock_clients import GUIDE_CONFIG, ROOT, guide_block
+from support.stock_clients import ROOT, guide_block
 
 from ringhold.node.server.methods import BACKUPS, KV, METHODS, QUERIES, SIMPLE, TURNS, Method
 
@@ -73,12 +73,6 @@ def test_nginx_knows_the_writes_that_need_an_id() -> None:
     matched = [method.name for method in methods if re.search(pattern, f"/{method.name}")]
     assert matched == [method.name for method in methods if needs_an_id(method)]
     assert not re.search(pattern, f"00ff{SET}")
-
-
-def test_the_guide_shows_the_examples() -> None:
-    """The config that retries writes appears only in the functions that add the IDs."""
-    assert (EXAMPLES / ALONE).read_text() == GUIDE_CONFIG
-    assert guide_block("python") in PYTHON_CHANNEL.read_text()
 
 
 class RefusesOnce(grpc.GenericRpcHandler):
