@@ -147,6 +147,7 @@ TASK_OWNERS = (
     "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
     "node/peers/raft_websocket.py",
+    "node/router/scatter.py",
     "api/client/_async/connections.py",
 )
 """These create tasks, and wait for all of them."""

@@ -12,6 +12,7 @@ If the caller gives only an ID, every attempt must get the anchor of the first o
 Queries, bulk operations and watches have services of their own, which the gateway only builds and calls.
 
 In all methods, `deadline` is a time on the node's clock, and `user` is the caller, or None if the cluster has no users.
+A query with a `large_lane` waits for a turn there if it turns out to be large (query/large_queries.py).
 Invalid input is rejected before anything else happens (P9). Errors are those of api/errors.py.
 """
 
@@ -46,6 +47,7 @@ from ..query.execution.pipeline import Pipeline
 from ..query.execution.query_pages import QueryService
 from ..query.execution.scan_pages import scan_page
 from ..query.execution.scatter_gather import ScatterGather
+from ..query.large_queries import LargeLaneEntry, QueryWeight
 from ..query.leader.local_query import LocalQueries
 from ..query.planning.planner import Planner
 from ..query.planning.request_filters import filter_of
@@ -382,18 +384,25 @@ class Gateway:
     # Queries
 
     async def get_by_index(
-        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        large_lane: LargeLaneEntry | None = None,
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest.
 
         Control passes through two callbacks. The coalescer calls `_index_page`, perhaps once for several lookups. There
         the planner calls `index_page` with a plan, and again with a new one if its catalog of indexes was outdated.
         """
-        response: kv_pb2.GetByIndexResponse = await self.coalescer.page(self._index_page, request, deadline, user)
+        weight = self._weight_for(large_lane)
+        response: kv_pb2.GetByIndexResponse = await self.coalescer.page(
+            self._index_page, request, deadline, user, weight
+        )
         return response
 
     async def _index_page(
-        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> kv_pb2.GetByIndexResponse:
         """Plan the query, and read a page by that plan.
 
@@ -401,48 +410,66 @@ class Gateway:
         """
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
-        answer = partial(index_page, self._pipeline, request, topology, deadline, user)
+        answer = partial(index_page, self._pipeline, request, topology, deadline, user, weight=weight)
         response = await self._planner.run(request, topology, deadline, answer, user)
         response.offers_shares = is_offered
         return response
 
     async def query(
-        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: queries_pb2.QueryRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        large_lane: LargeLaneEntry | None = None,
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
         if request.with_read_token or request.own_writes:
             return await self._guarded_queries.answer(request, self._topology(), deadline, user)
-        response: queries_pb2.QueryResponse = await self.coalescer.page(self._query_page, request, deadline, user)
+        weight = self._weight_for(large_lane)
+        response: queries_pb2.QueryResponse = await self.coalescer.page(
+            self._query_page, request, deadline, user, weight
+        )
         return response
 
     async def _query_page(
-        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None
+        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> queries_pb2.QueryResponse:
         topology = self._topology()
         is_offered = offers_shares(request, topology, user, QUERY_SHARES_LEVEL)
-        response = await self._query_pages.page(request, topology, deadline, user)
+        response = await self._query_pages.page(request, topology, deadline, user, weight)
         response.offers_shares = is_offered
         return response
 
     async def aggregate(
-        self, request: queries_pb2.AggregateRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: queries_pb2.AggregateRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        large_lane: LargeLaneEntry | None = None,
     ) -> queries_pb2.AggregateResponse:
         """Add up the next records that match a filter. Raises RECORD_NOT_AGGREGATABLE, and as `query`."""
-        return await self._aggregates.page(request, self._topology(), deadline, user)
+        return await self._aggregates.page(request, self._topology(), deadline, user, self._weight_for(large_lane))
 
     async def scan(
-        self, request: kv_pb2.ScanRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: kv_pb2.ScanRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        large_lane: LargeLaneEntry | None = None,
     ) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
-        response = await scan_page(self._pipeline, request, topology, deadline)
+        response = await scan_page(self._pipeline, request, topology, deadline, self._weight_for(large_lane))
         response.offers_shares = is_offered
         return response
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
         return await index_sizes(self._scatter_gather, request, self._topology(), deadline)
+
+    def _weight_for(self, large_lane: LargeLaneEntry | None) -> QueryWeight | None:
+        return None if large_lane is None else QueryWeight(large_lane, self._known_large_queries)
 
     # Bulk operations and batches
 
@@ -580,6 +607,7 @@ class Gateway:
         router, local_queries, limits = self.router, self.local_queries, host.limits
         self._scatter_gather = ScatterGather(router=router, local_queries=local_queries, limits=limits)
         self._planner = Planner(self._scatter_gather)
+        self._known_large_queries: set[int] = set()
         self.local_claims = LocalClaims(
             router=router,
             local_queries=local_queries,

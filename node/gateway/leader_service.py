@@ -24,8 +24,9 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadReply, Reply, Request
 from ...ring.topology import SYSTEM_GROUP
 from ..peers.exchange import RequestLost, Respond
 from ..peers.packed_calls import PackedAnswer, PackedRow
+from ..query.large_queries import ReadStopped
 from ..query.leader.local_query import LocalQueries
-from ..query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting
+from ..query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting, encode_stopped
 from ..reading.assumed_indexes import CatalogDiffers
 from ..replication.groups import Groups, ReadMustWait
 from ..replication.pending import Applied, NotLeader, ReadAnswer
@@ -63,6 +64,9 @@ NOT_APPLIED = Applied(b"", 0, 0)
 
 UNCOUNTED_BYTES_MAX = 512
 """Checking commands yields after a time slice. Commands up to this size do not count, and never wait."""
+
+SORT_POLL_S = 0.3
+"""A gateway must ask again for a running sort after this time. If it does not, the sort's caller has gone."""
 
 PACKED_OUTCOME_BYTES_MAX = 1024
 """A larger outcome gets a reply of its own, which counts toward the limits on unsent replies."""
@@ -281,12 +285,14 @@ class LeaderService:
         try:
             timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
             if request.sort.sort_id:  # so that the reply "still sorting" arrives before the gateway gives up
-                timeout_s /= 2
+                timeout_s = min(timeout_s / 2, SORT_POLL_S)
             answer = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
             if request.sort.sort_id and (request.stale or all(map(self._groups.is_leader, request.groups))):
                 return Reply(query=encode_still_sorting())
             raise RequestLost("the query did not end in time") from error
+        except ReadStopped:
+            return Reply(query=encode_stopped())
         except CatalogDiffers as differs:
             return Reply(query=encode_catalog(differs))
         leader_hints = [self._groups.leader_hint(group)[0] or "" for group in answer.refused]

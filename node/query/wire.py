@@ -23,12 +23,14 @@ from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ..reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
 from ..statemachine.catalog import decode_catalog
 from ..statemachine.query_spec import (
+    SMALL_QUERY_MAX,
     AggregateSpec,
     CountProgress,
     IndexBranch,
     Output,
     PageLimits,
     QuerySpec,
+    ReadBudget,
     RecordTest,
     SortIndex,
     Sorting,
@@ -59,6 +61,8 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         examined_max=spec.limits.examined_max,
         all_indexes=spec.source.all_indexes,
         key_prefixes=spec.test.key_prefixes,
+        small_slices=spec.budget.small_slices,
+        joint_slices_max=spec.budget.joint_slices_max,
     )
     if (
         spec.source.ranges
@@ -131,12 +135,16 @@ def decode_query(request: QueryRequest) -> QuerySpec:
             aggregate=_decode_aggregate(request) if request.HasField("aggregate") else None,
             sorting=_decode_sort(request) if request.HasField("sort") else None,
         ),
+        budget=ReadBudget(
+            small_slices=request.small_slices or SMALL_QUERY_MAX,
+            joint_slices_max=request.joint_slices_max if request.HasField("joint_slices_max") else None,
+        ),
     )
 
 
 def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: QueryRequest) -> QueryReply:
     """Build the reply to `request`. `leader_hints` has the presumed leader of each refused group, or "" if unknown."""
-    found, refused, behind_ms, lost, counts = answer
+    found, refused, behind_ms, lost, counts, slices = answer
     reply = QueryReply(
         pairs=[pair for pair, _ in found.matches],
         rows=[row for _, row in found.matches] if request.with_records else (),
@@ -153,6 +161,7 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
         absent_sort_fields=found.absent_sort_fields,
         index_has_all_matches=found.index_has_all_matches,
         sorts_arrays_by_entries=request.HasField("sort"),
+        slices=slices,
     )
     for group, pairs, last, indexes, values, mark in counts:
         sizes = [peer_pb2.IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
@@ -177,15 +186,19 @@ def encode_still_sorting() -> QueryReply:
     return QueryReply(is_sorting=True)
 
 
+def encode_stopped() -> QueryReply:
+    return QueryReply(is_stopped=True)
+
+
 def decode_answer(sent: QueryReply) -> NodeAnswer | None:
-    """Return the answer in a reply; None if it is invalid or the node is still sorting. Raises CatalogDiffers."""
+    """Return the answer in a reply; None if it is invalid or the read is unfinished. Raises CatalogDiffers."""
     if sent.HasField("catalog"):
         try:
             raise CatalogDiffers(decode_catalog(sent.catalog))
         except (ValueError, InvalidRequest):
             return None
     pairs, rows = sent.pairs[:], sent.rows[:]
-    if sent.is_sorting or (rows and len(rows) != len(pairs)):
+    if sent.is_sorting or sent.is_stopped or (rows and len(rows) != len(pairs)):
         return None
     matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
     counts = []
@@ -206,7 +219,7 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         not sent.sorts_arrays_by_entries,
     )
     behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
-    return NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
+    return NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts, sent.slices)
 
 
 def _check_query(request: QueryRequest) -> None:

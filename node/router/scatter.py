@@ -66,9 +66,14 @@ async def ask_leaders(question: Question, groups: Sequence[int], *, deadline: fl
     while missing:
         began_at, timeout_s = clock.now(), policy.timeout_s(deadline, unanswered)
         asking = [
-            ask_node(question, node, some, timeout_s, deadline) for node, some in question.assign(missing).items()
+            asyncio.ensure_future(ask_node(question, node, some, timeout_s, deadline))
+            for node, some in question.assign(missing).items()
         ]
-        refused = set[int]().union(*await asyncio.gather(*asking))
+        try:
+            refused = set[int]().union(*await asyncio.gather(*asking))
+        finally:
+            for each in asking:  # if one has raised, the others would go on working in vain
+                each.cancel()
         missing, rounds = [group for group in missing if group in refused], rounds + 1
         unanswered += clock.now() - began_at >= 0.9 * timeout_s  # more time, or a slow node would only ever begin
         if not missing or question.gives_up(missing, rounds):

@@ -47,9 +47,10 @@ from ..runtime.supervisor import Supervisor
 from .access.access_control import AccessControl, Handler
 from .access.caller import Caller
 from .access.reserved_names import ReservedNames
-from .admission.admission import Admission, LaneChange
+from .admission.admission import Admission
 from .admission.fair_share import FairShare, overloaded
 from .admission.field_count import check_field_count
+from .admission.lane_change import LaneChange, check_caller_present
 from .admission.unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .methods import KV, METHODS, Method, may_have_written
 from .metrics.call_counters import OK, CallCounters
@@ -225,21 +226,22 @@ class Dispatcher:
                 response = await self._access.run_change(method, message, caller, deadline, handler)
             elif not may_be_large_lookup:
                 response = await self._run_checked(method, message, caller, deadline, handler)
-            else:  # the handler moves the request to another lane if it finds many matches
+            else:  # the handler moves the request to another lane if it turns out to be large
                 assert method.later_lane is not None
                 change = LaneChange(
                     lane=running_in,
                     started_at=started_at,
                     target=self.admission.lanes[method.later_lane],
+                    without_turn=self.admission.without_turn,
                     size=size,
                     caller=caller,
                     deadline=deadline,
                     clock=self._clock,
                 )
                 try:
-                    response = await handler(message, deadline, user, change.move)
+                    response = await handler(message, deadline, user, change)
                 finally:
-                    running_in, started_at = change.lane, change.started_at
+                    running_in, started_at = change.end(), change.started_at
 
             # 5. Encode the response. A large one needs room among the caller's unread responses.
             sent = response.SerializeToString() if isinstance(request, bytes) else response
@@ -495,8 +497,7 @@ def size_of(message: bytes | Message) -> int:
 
 def check_still_awaited(caller: Caller, left_s: float) -> None:
     """Raises RingholdError if it is pointless to run a request that has waited for its turn."""
-    if caller.has_gone():  # gRPC cancels the handler of such a client, REST does not
-        raise error_for(Reason.TIMED_OUT, "the client has gone")
+    check_caller_present(caller)
     if left_s <= 0:
         raise too_late()
 

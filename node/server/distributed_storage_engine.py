@@ -4,8 +4,6 @@ Each method translates its request to that of ringhold.v1.KV, and calls the gate
 so that of a write comes from a header (request_ids.py).
 """
 
-from collections.abc import Awaitable, Callable
-
 from ...api._internal.wire.merge import VALUE_END
 from ...api._internal.wire.stored_rows import STORED_FORMAT
 from ...api.errors import Reason, error_for
@@ -13,6 +11,7 @@ from ...api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
 from ..gateway.gateway import Gateway
+from ..query.large_queries import LargeLaneEntry
 
 PAGE_ITEMS = 1_000
 ANSWER_BYTES_MAX = 3 * 1024 * 1024
@@ -65,11 +64,11 @@ class SimpleService:
         request: engine_pb2.GetByIndexRequest,
         deadline: float,
         user: Permissions | None = None,
-        wait_as_large: Callable[[], Awaitable[None]] | None = None,
+        large_lane: LargeLaneEntry | None = None,
     ) -> engine_pb2.GetByIndexResponse:
         """All keys in one answer, because the contract has no pages. Raises InvalidRequest if they are too large.
 
-        A lookup with more than a page of matches is *large*, and awaits `wait_as_large` for its turn. If it was large
+        A lookup with more than a page of matches is *large*, and waits for its turn in `large_lane`. If it was large
         the last time, it does so before its first page, so that a refusal wastes no work.
         """
         lookup = AllMatches(gateway=self._gateway, request=request, deadline=deadline, user=user)
@@ -82,8 +81,8 @@ class SimpleService:
             self._remember_as_large(identity)
             if lookup.size > WAITING_BYTES_MAX:
                 lookup = AllMatches(gateway=self._gateway, request=request, deadline=deadline, user=user)
-        if wait_as_large is not None:
-            await wait_as_large()
+        if large_lane is not None:
+            await large_lane.move()
         while not lookup.is_complete:
             await lookup.read_page()
         if len(lookup.keys) <= PAGE_ITEMS:

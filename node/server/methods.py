@@ -104,7 +104,7 @@ class Method(AccessPolicy):
     lane: Literal["writes", "batches", "queries"] | None = None
     """The admission queue. None never waits: a Get costs little more than its refusal, and operators must get in."""
     later_lane: Literal["large_lookups"] | None = None
-    """The queue for a request that turns out to be large. After the user, the handler gets `LaneChange.move`."""
+    """The queue for a request that turns out to be large. After the user, the handler gets its `LaneChange`."""
     is_for_operators: bool = False
     """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
@@ -174,10 +174,11 @@ METHODS: Final = {method.name: method for method in (
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
            lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
-           check=rights.check_query, takes_user=True, lane="queries", unwrap=with_plain_match,
-           check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
+           check=rights.check_query, takes_user=True, lane="queries", later_lane="large_lookups",
+           unwrap=with_plain_match, check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
-           check=needs_for_range(Right.READ), takes_user=True, lane="queries", unwrap=with_plain_match),
+           check=needs_for_range(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
+           unwrap=with_plain_match),
     # DeleteRange needs the read permission because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
              check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match),
@@ -194,11 +195,11 @@ METHODS: Final = {method.name: method for method in (
 
     Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
-           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
+           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
            check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID, for_unnamed=earlier_clients.query),
     # The tokens of Aggregate need no cipher: they have only keys with the prefix.
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
-           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
+           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
     mutation(f"{QUERIES}/DeleteByCriteria", queries_pb2.DeleteByCriteriaRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_by_criteria, node.secrets),

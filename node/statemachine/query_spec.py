@@ -4,7 +4,7 @@ A *pair* is an index value with a record's key, or in a scan only the key. These
 them, and `dataclasses.replace` would be a twentieth of a small query. See docs/internals/query-execution.md.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
@@ -34,6 +34,9 @@ from ..storage.keyspace import (
 NO_INDEX = ""
 WHOLE_VALUE = -1
 WHOLE_PAIR = -2
+
+SMALL_QUERY_MAX = 32
+"""A query that takes more slices than this, on all leaders together, is large (query/large_queries.py)."""
 
 Edges: TypeAlias = Sequence[bytes]
 """The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
@@ -217,6 +220,18 @@ class PageLimits(Struct, frozen=True):
     """A query whose test skips pairs ends early after examining this many."""
 
 
+class ReadBudget(Struct, frozen=True):
+    """When a leader's read counts as large, and when it is stopped (query/leader/large_reads.py)."""
+
+    small_slices: int = SMALL_QUERY_MAX
+    joint_slices_max: int | None = None
+    """How many slices the leader's large reads may take together before this one is stopped. With None it never is."""
+    on_large: Callable[[], None] | None = None
+    """Called when the read becomes large. Only the gateway's own node gets it."""
+    wait_until_wanted: Callable[[], Awaitable[None]] | None = None
+    """Awaited before each slice. Only the leader sets it (query/leader/running_sorts.py)."""
+
+
 class QuerySpec(Struct, frozen=True):
     """The first pairs of the `source` that pass the `test`."""
 
@@ -226,6 +241,7 @@ class QuerySpec(Struct, frozen=True):
     result: Output = Output()
     announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
     """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
+    budget: ReadBudget = ReadBudget()
 
     def with_source(self, **changes: object) -> "QuerySpec":
         return replace(self, source=replace(self.source, **changes))

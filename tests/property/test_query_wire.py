@@ -3,6 +3,7 @@
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from ringhold.api._internal.aggregates.aggregations import Aggregation
 from ringhold.api._internal.filters.parsing import parse_filter
@@ -22,6 +23,7 @@ from ringhold.node.statemachine.query_spec import (
     Output,
     PageLimits,
     QuerySpec,
+    ReadBudget,
     RecordTest,
     SortIndex,
     Sorting,
@@ -116,11 +118,13 @@ found = st.builds(
     flags,
     st.just(False),
 )
-answers = st.builds(NodeAnswer, found, lists(numbers), st.none() | numbers, lists(numbers), lists(counts))
+answers = st.builds(NodeAnswer, found, lists(numbers), st.none() | numbers, lists(numbers), lists(counts), numbers)
+budgets = st.builds(ReadBudget, st.integers(1, 1_000), st.none() | numbers, st.none(), st.none())
 
 
-@given(specs(), flags)
-def test_a_query_survives_the_wire(spec, is_stale):
+@given(specs(), budgets, flags)
+def test_a_query_survives_the_wire(spec, budget, is_stale):
+    spec = replace(spec, budget=budget)
     request = QueryRequest.FromString(wire.encode_query(GROUPS, spec, is_stale=is_stale).SerializeToString())
     assert (request.groups, request.stale, wire.decode_query(request)) == (GROUPS, is_stale, spec)
 
@@ -137,6 +141,7 @@ def test_an_answer_survives_the_wire_with_the_rows_that_were_asked_for(answer, w
 
 def test_a_reply_without_an_answer_is_not_taken_for_an_empty_one():
     assert wire.decode_answer(wire.encode_still_sorting()) is None
+    assert wire.decode_answer(wire.encode_stopped()) is None
     assert wire.decode_answer(QueryReply(pairs=[b"a", b"b"], rows=[b"only one"])) is None
     catalog = GroupCatalog(catalog={"version": 3})
     with pytest.raises(CatalogDiffers) as raised:

@@ -53,11 +53,11 @@ class BusyNode:
         self._work_s = 0.0
         self._busy_until = 0.0
         self.admission = Admission(
-            bytes_max=bytes_max, requests_max=requests_max, clock=LoopClock(), idle_s=self._idle_s
+            bytes_max=bytes_max, requests_max=requests_max, clock=LoopClock(), idle_s=self.idle_s
         )
         self.lane = self.admission.lanes[lane]
 
-    def _idle_s(self) -> float:
+    def idle_s(self) -> float:
         return max(now(), self._busy_until) - self._work_s
 
     async def compute(self, seconds: float) -> None:

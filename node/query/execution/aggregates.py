@@ -18,6 +18,7 @@ from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
 from ...statemachine.levels import check_notation_enabled, not_enabled
 from ...statemachine.query_spec import AggregateSpec
+from ..large_queries import QueryWeight
 from ..planning.criteria_planning import QueryPlan, check_criteria
 from ..planning.planner import Planner
 from ..planning.plans import Reading
@@ -40,7 +41,12 @@ class Aggregates:
         self._routes = pipeline.routes
 
     async def page(
-        self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
+        self,
+        request: queries_pb2.AggregateRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        weight: QueryWeight | None = None,
     ) -> queries_pb2.AggregateResponse:
         """Return the next subtotals. Raises RECORD_NOT_AGGREGATABLE, and as the planner and `ScatterGather.gather`."""
         limits = self._scatter_gather.limits
@@ -61,13 +67,19 @@ class Aggregates:
         if request.page_token:
             progress = Progress.decode(request.page_token, checksum, limits)
         aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
-        answer = partial(self._answer, aggregate, progress, checksum, deadline)
+        answer = partial(self._answer, aggregate, progress, checksum, Reading(weight=weight), deadline)
         return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
 
     async def _answer(
-        self, aggregate: AggregateSpec, progress: Progress, checksum: bytes, deadline: float, planned: QueryPlan
+        self,
+        aggregate: AggregateSpec,
+        progress: Progress,
+        checksum: bytes,
+        reading: Reading,
+        deadline: float,
+        planned: QueryPlan,
     ) -> queries_pb2.AggregateResponse:
-        found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, Reading(), deadline)
+        found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, reading, deadline)
         self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
         return queries_pb2.AggregateResponse(
             parts=found.parts,

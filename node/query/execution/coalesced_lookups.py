@@ -25,9 +25,10 @@ from ....api.limits import Limits
 from ....ring.access import Permissions, Right
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_iteration
+from ..large_queries import QueryWeight
 
-RunQuery: TypeAlias = Callable[[Any, float, Permissions | None], Awaitable[Any]]
-"""Runs a GetByIndex or a Query, given its request, its deadline and its user, and returns the response."""
+RunQuery: TypeAlias = Callable[[Any, float, Permissions | None, QueryWeight | None], Awaitable[Any]]
+"""Runs a GetByIndex or a Query, given its request, deadline, user and weight, and returns the response."""
 
 Ask: TypeAlias = Callable[[Any], Awaitable[Any]]
 """A `RunQuery` with the deadline and the user of one caller."""
@@ -42,18 +43,26 @@ class LookupCoalescer:
         self._clock = clock
         self._state_by_shape: dict[Hashable, CoalescingState] = {}  # only shapes that may be coalesced
 
-    async def page(self, run_query: RunQuery, request: Any, deadline: float, user: Permissions | None = None) -> Any:
+    async def page(
+        self,
+        run_query: RunQuery,
+        request: Any,
+        deadline: float,
+        user: Permissions | None = None,
+        weight: QueryWeight | None = None,
+    ) -> Any:
         """Answer a GetByIndex or a Query through `run_query`, alone or coalesced with others. Raises as `run_query`."""
 
         def ask(asked: Any) -> Awaitable[Any]:
-            return run_query(asked, deadline, user)
+            # Many small lookups together must not wait as a large query.
+            return run_query(asked, deadline, user, weight if asked is request else None)
 
         # The user and the readable prefixes are part of the shape, so all lookups of a group may see the same records.
         lookup = lookup_of(request, scope=None if user is None else (user.user, user.prefixes[Right.READ]))
         state = None if lookup is None else self._state_by_shape.get(lookup.shape)
 
         if lookup is None:  # any other query, or a later page
-            response = await run_query(request, deadline, user)
+            response = await run_query(request, deadline, user, weight)
         elif state is None or state.suspended_for:  # the shape is new, or its responses have lately been too large
             response = await self._ask_alone(lookup, ask)
         else:

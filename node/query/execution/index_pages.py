@@ -31,6 +31,7 @@ from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
 from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
+from ..large_queries import QueryWeight
 from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of
 from .coalescing_offers import may_be_coalesced
@@ -62,6 +63,7 @@ async def index_page(
     deadline: float,
     user: Permissions | None,
     plan: Plan,
+    weight: QueryWeight | None = None,
 ) -> kv_pb2.GetByIndexResponse:
     """Return one page of the matches that the user may read, or of their count.
 
@@ -75,7 +77,7 @@ async def index_page(
         _describe_claims(response, plan)
     is_count = request.count_only or request.count_by_value
     explains = request.explain and not is_count
-    context = QueryContext(topology, deadline, user, reading_of(request), request.shares, explains)
+    context = QueryContext(topology, deadline, user, reading_of(request, weight), request.shares, explains)
     if is_count:
         await _count_or_walk(pipeline, request, selection, context, response)
         return response

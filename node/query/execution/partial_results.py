@@ -13,7 +13,7 @@ duplicated partition it uses gateways until it has a new topology, and after an 
 answers another call.
 """
 
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from ....api._internal.indexes.selections import has_shares
 from ....api._internal.wire.merge import Page
@@ -25,10 +25,10 @@ from ....ring.topology import Topology, partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
 from ..leader.readable_groups import without
-from ..planning.plans import PageRequest
+from ..planning.plans import PageRequest, groups_of
 from .counts import must_be_continued
 from .pipeline_types import QueryContext, QueryResult
-from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec
+from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec, with_budget
 
 NO_SHARE = kv_pb2.PageShare()
 """A partial result without partitions, which makes the client ask a gateway."""
@@ -63,7 +63,13 @@ def offers_shares(
 
 async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
     """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
-    partitions = context.topology.partitions
+    read = partial(_read_share, scatter_gather, spec, context)
+    weight = context.reading.weight
+    return await (read() if weight is None else weight.run(spec, groups_of(context.topology), read))
+
+
+async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
+    partitions, weight = context.topology.partitions, context.reading.weight
     groups = scatter_gather.local_queries.led(partitions)
     own = spec
     if groups:
@@ -71,11 +77,14 @@ async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Qu
         if spec.result.count_only:
             short_max = SHORT_PAGES_MAX
         own = node_spec(spec, len(groups), partitions, min(context.shares, partitions), short_max)
+        own = with_budget(own, context.reading, len(groups), partitions)
     timeout_s = context.deadline - scatter_gather.router.clock.now()
     try:
-        found, refused, _, _, counts = await scatter_gather.local_queries.query(groups, own, timeout_s)
+        found, refused, _, _, counts, slices = await scatter_gather.local_queries.query(groups, own, timeout_s)
     except TimeoutError as error:
         raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
+    if slices and weight is not None:
+        weight.record(slices, len(groups), partitions)
     if counts and counts[-1].last and must_be_continued(spec, context.topology):
         counts = counts[:-1]  # the client's token could not say which state of the partition was counted
     if counts or refused:

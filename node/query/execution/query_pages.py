@@ -46,6 +46,7 @@ from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, Bounds, bounds_from
+from ..large_queries import QueryWeight
 from ..leader.refinements import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered
 from ..planning.criteria_planning import SCAN, Preferences, QueryPlan
@@ -120,10 +121,15 @@ class QueryService:
         self._sort_numbers = count()
 
     async def page(
-        self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
+        self,
+        request: queries_pb2.QueryRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        weight: QueryWeight | None = None,
     ) -> queries_pb2.QueryResponse:
         """Return one page of records, of their count, or of a key walk. Raises as the planner and `Pipeline`."""
-        reading = Reading(is_stale(request.consistency))
+        reading = Reading(is_stale(request.consistency), weight=weight)
         context = QueryContext(topology, deadline, user, reading, request.shares, request.explain)
         if is_walk(request, topology):
             walk = partial(self._walk, request, context)

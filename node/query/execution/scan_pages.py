@@ -21,6 +21,7 @@ from ...runtime.slices import ITEM_WORK
 from ...statemachine.encoding import decode_row
 from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
+from ..large_queries import QueryWeight
 from ..planning.plans import Plan, groups_of, reading_of
 from ..planning.request_filters import filter_of
 from .counts import is_aggregated
@@ -32,11 +33,15 @@ RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
 
 async def scan_page(
-    pipeline: Pipeline, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
+    pipeline: Pipeline,
+    request: kv_pb2.ScanRequest,
+    topology: Topology,
+    deadline: float,
+    weight: QueryWeight | None = None,
 ) -> kv_pb2.ScanResponse:
     """One page of records, or of their count. Raises InvalidRequest, and as `Pipeline`."""
     selection = scanned(request, topology, pipeline.scatter_gather.limits)
-    context = QueryContext(topology, deadline, None, reading_of(request), request.shares)
+    context = QueryContext(topology, deadline, None, reading_of(request, weight), request.shares)
     response = await (_count if request.count_only else _records)(pipeline, request, selection, context)
     if not request.filter:
         response.examined = 0

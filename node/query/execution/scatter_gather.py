@@ -12,8 +12,10 @@ A stale page is read from any replica: from this node where it has one, otherwis
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import lru_cache, partial
 from math import ceil, exp, lgamma, log, log1p, log10, sqrt
+
+from msgspec.structs import replace
 
 from ....api._internal.slicing import per_slice
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
@@ -28,6 +30,7 @@ from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
 from ...runtime.event_loop import next_slice
 from ...statemachine.query_spec import QuerySpec
+from ..large_queries import ReadStopped
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer
 from ..leader.readable_groups import max_behind_ms
 from ..planning.plans import Reading
@@ -87,6 +90,10 @@ class ScatterGather:
 
     async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
+        read = partial(self._gather, groups, spec, reading, deadline)
+        return await (read() if reading.weight is None else reading.weight.run(spec, groups, read))
+
+    async def _gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
             return own
         async with self._memory.enter() as reservation:
@@ -110,9 +117,11 @@ class ScatterGather:
         if reading.is_stale or not router.groups.has_read_lease(group):
             return None
         began_at = router.clock.now()
-        own = await self.local_queries.query([group], spec)
+        own = await self.local_queries.query([group], with_budget(spec, reading, 1, 1))
         if own.refused:
             return None
+        if own.slices and reading.weight is not None:
+            reading.weight.record(own.slices, 1, 1)
         sources = [(router.node_id, 1, router.clock.now() - began_at)]
         counts = {group: own.counts[0]} if own.counts else {}
         return GatheredPage(is_stale=False, answers=[own.answer], counts=counts, sources=sources)
@@ -137,6 +146,7 @@ class PageQuestion(Question):
         self.page = GatheredPage(self.is_stale)
         self._local_queries = scatter_gather.local_queries
         self._spec = spec
+        self._reading = reading
         self.allows_partial = reading.allows_partial
         self._groups = groups
         self._reservation = reservation
@@ -170,7 +180,8 @@ class PageQuestion(Question):
 
     def _node_spec(self, groups: Sequence[int]) -> QuerySpec:
         """The query with the limits for the node that answers for `groups`."""
-        return node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
+        spec = node_spec(self._spec, len(groups), self._groups, self._nodes_in_round)
+        return with_budget(spec, self._reading, len(groups), self._groups)
 
     async def ask_here(self, groups: Sequence[int]) -> Refusals:
         await asyncio.sleep(0)  # lets the requests to other nodes be sent before the local read
@@ -184,6 +195,8 @@ class PageQuestion(Question):
         return reply.query.is_sorting
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
+        if reply.query.is_stopped and self._reading.weight is not None:
+            raise ReadStopped
         if (answer := decode_answer(reply.query)) is None:  # a late or invalid answer counts as none
             return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
         return self._add(node, groups, answer, reply.query.leader_hints)
@@ -196,6 +209,8 @@ class PageQuestion(Question):
     def _add(self, node: str, groups: Sequence[int], answer: NodeAnswer, leaders: Sequence[str] = ()) -> Refusals:
         """Add the answer of a node, which names `leaders` for the groups that it refuses. Raises Overloaded."""
         page, answered = self.page, set(groups).difference(answer.refused)
+        if answer.slices and self._reading.weight is not None:
+            self._reading.weight.record(answer.slices, len(groups), self._groups)
         if answered:
             self._reservation.add(response_bytes(answer.answer.matches))
             page.answers.append(answer.answer)
@@ -218,6 +233,11 @@ class PageQuestion(Question):
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
+
+
+def with_budget(spec: QuerySpec, reading: Reading, groups: int, groups_in_all: int) -> QuerySpec:
+    """The query with the budget of slices for a node that answers for `groups` of `groups_in_all` groups."""
+    return spec if reading.weight is None else replace(spec, budget=reading.weight.budget(groups, groups_in_all))
 
 
 def node_spec(

@@ -44,8 +44,10 @@ from ...runtime.slices import with_pauses
 from ...runtime.supervisor import Supervisor
 from ...statemachine.query_spec import QuerySpec
 from ...storage.engine import EngineView, ViewClosed
+from ..large_queries import ReadStopped
 from .indexed_sorts import indexed_sort
 from .kept_views import KeptView, KeptViews
+from .large_reads import LargeReads, MeteredRead
 from .passes import Passes
 from .prefetching import PagePrefetcher, Pause, first_seek_keys
 from .readable_groups import GroupSelector, LeaseMissing, SelectedGroups, SelectGroups, ViewedGroups, without
@@ -85,6 +87,8 @@ class NodeAnswer(NamedTuple):
     """The groups among `refused` of which this node has no healthy replica."""
     counts: Sequence[GroupCount] = ()
     """The result of a query with `count_only`, which has no matches."""
+    slices: int = 0
+    """How many slices the read has taken beyond the first."""
 
 
 Query: TypeAlias = Callable[[Sequence[int], QuerySpec], Coroutine[Any, Any, NodeAnswer]]
@@ -120,13 +124,15 @@ class LocalQueries:
 
         self._led: tuple[int, ...] = ()  # the last result of `led`
         self._kept_views = KeptViews()
+        self._large_reads = LargeReads()
         self._running_sorts = RunningSorts(supervisor=supervisor, reusable_bytes=reusable_bytes)
 
     async def query(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.
 
         A leader without a lease has a majority confirm it, and tries again. Groups with damaged rows are refused.
-        Raises Overloaded, TimeoutError, and CatalogDiffers if the gateway has planned with other indexes.
+        Raises Overloaded, TimeoutError, ReadStopped if the query's budget allows that, and CatalogDiffers if the
+        gateway has planned with other indexes.
         """
         if spec.result.sorting is not None and spec.result.sorting.id:
             return await self._sort_once(self.query, groups, spec, timeout_s)
@@ -221,7 +227,11 @@ class LocalQueries:
 
             # 4. Read. `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
             steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
-            result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
+            read = MeteredRead(large_reads=self._large_reads, budget=planned.budget, pause=pause)
+            try:
+                result: Any = await with_pauses(steps, pause=read.pause, large_turns=self._large_turns, until=until)
+            finally:
+                read.end()
         except RowsDamaged as error:
             self._rebuild_replica(error, viewed)
             raise
@@ -231,12 +241,14 @@ class LocalQueries:
             found, counts = matches_and_counts(result, spec)
         if spec.source is not planned.source:  # `refined` has narrowed the ranges
             found = found._replace(is_narrowed=True)
-        return self._answer(viewed.selected, found, counts)
+        return self._answer(viewed.selected, found, counts, read.slices)
 
-    def _answer(self, selected: SelectedGroups, found: NodeMatches, counts: Sequence[GroupCount]) -> NodeAnswer:
+    def _answer(
+        self, selected: SelectedGroups, found: NodeMatches, counts: Sequence[GroupCount], slices: int = 0
+    ) -> NodeAnswer:
         refused = selected.refused
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
-        return NodeAnswer(found, refused, selected.behind_ms, lost, counts)
+        return NodeAnswer(found, refused, selected.behind_ms, lost, counts, slices)
 
     def _open_view(self) -> EngineView:
         return self._groups.view()
@@ -359,8 +371,21 @@ class LocalQueries:
         sorting = spec.result.sorting
         assert sorting is not None
         key = query, tuple(groups), sorting, spec.source.index, spec.result.with_records
-        start = partial(query, groups, spec.with_result(sorting=replace(sorting, id=b"")))
-        return await self._running_sorts.answer(key, start, timeout_s)
+        without_id = spec.with_result(sorting=replace(sorting, id=b""))
+
+        def start(wait_until_wanted: Callable[[], Awaitable[None]]) -> Coroutine[Any, Any, NodeAnswer]:
+            budget = replace(spec.budget, wait_until_wanted=wait_until_wanted)
+            return query(groups, replace(without_id, budget=budget))
+
+        now = asyncio.get_running_loop().time
+        until = now() + timeout_s
+        while True:
+            try:
+                return await self._running_sorts.answer(key, start, until - now())
+            except ReadStopped:
+                # An earlier attempt may have begun the sort with a budget that allows stopping, unlike this one's.
+                if spec.budget.joint_slices_max is not None:
+                    raise
 
     def _with_prefetched_records(self, spec: QuerySpec, pause: Pause) -> tuple[QuerySpec, Pause]:
         """Return a query that announces which records it needs next, and a pause that prefetches them."""

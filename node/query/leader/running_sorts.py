@@ -2,19 +2,27 @@
 
 Stale reads, earlier releases and clients with a fixed attempt timeout end an attempt after a few seconds. All
 attempts of a call have the same sort id, through any gateway. The sort began within that call, so it is fresh (P4).
+
+The caller may also have gone for good. So a sort for which nobody waits is first *suspended*, which costs no CPU time,
+and later cancelled.
 """
 
 import asyncio
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Awaitable, Callable, Coroutine, Hashable
 from contextlib import suppress
-from dataclasses import dataclass, field
 from math import inf
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, TypeAlias, TypeVar
 
 from ....api.limits import MIB
 from ...runtime.supervisor import Supervisor
 
 Answer = TypeVar("Answer")
+
+Start: TypeAlias = Callable[[Callable[[], Awaitable[None]]], Coroutine[Any, Any, Answer]]
+"""Runs a sort, which must await the given function before each slice."""
+
+SUSPENDED_AFTER_S = 0.15
+"""A sort is suspended if nobody has waited for it for this long. Lower: it idles while a distant gateway asks again."""
 
 ABANDONED_S = 2.0
 """A sort is cancelled if nobody has waited for it for this long. It must exceed the pause between two attempts."""
@@ -29,13 +37,23 @@ KEPT_BYTES_MAX = 16 * MIB
 """The limit for all kept answers together (P12). A retry that finds none sorts again."""
 
 
-@dataclass(slots=True)
 class RunningSort(Generic[Answer]):
-    task: asyncio.Task[Answer]
-    wanted_at: float
-    waiters: int = 0
-    ended: asyncio.Event = field(default_factory=asyncio.Event)
-    is_kept: bool = False
+    """A sort in a task of its own. `wanted_at` is when the last of its `waiters` has left."""
+
+    def __init__(self, start: Start[Answer]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self.wanted_at = self._loop.time()
+        self.waiters = 0
+        self.joined = asyncio.Event()
+        self.ended = asyncio.Event()
+        self.is_kept = False
+        self.task = self._loop.create_task(start(self._wait_until_wanted))
+        self.task.add_done_callback(lambda _: self.ended.set())
+
+    async def _wait_until_wanted(self) -> None:
+        if not self.waiters and self._loop.time() > self.wanted_at + SUSPENDED_AFTER_S:
+            self.joined.clear()
+            await self.joined.wait()
 
     @property
     def may_be_joined(self) -> bool:
@@ -52,15 +70,15 @@ class RunningSorts(Generic[Answer]):
         self._sorts: dict[Hashable, RunningSort[Answer]] = {}
         self._kept_bytes = 0
 
-    async def answer(self, key: Hashable, start: Callable[[], Coroutine[Any, Any, Answer]], timeout_s: float) -> Answer:
+    async def answer(self, key: Hashable, start: Start[Answer], timeout_s: float) -> Answer:
         """Waits for the sort with this key, which it starts if necessary. Raises TimeoutError, and as the sort."""
         loop = asyncio.get_running_loop()
         if (sort := self._sorts.get(key)) is None or not sort.may_be_joined:
-            sort = self._sorts[key] = RunningSort(loop.create_task(start()), loop.time())
-            sort.task.add_done_callback(lambda _: sort.ended.set())
+            sort = self._sorts[key] = RunningSort(start)
             owner = self._supervisor.spawn("sort", self._own(key, sort))
             owner.add_done_callback(lambda _: sort.task.cancel())
         sort.waiters += 1
+        sort.joined.set()
         try:
             async with asyncio.timeout(None if timeout_s == inf else timeout_s):
                 await sort.ended.wait()

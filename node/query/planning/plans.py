@@ -19,6 +19,7 @@ from ...statemachine.catalog import DROPPING, FAILED, definition_of
 from ...statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
 from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import NOTHING, entry_range
+from ..large_queries import QueryWeight
 from .plan_cache import FilterShapes
 from .request_filters import filter_identity
 
@@ -34,11 +35,13 @@ class Reading(Struct):
 
     is_stale: bool = False
     allows_partial: bool = False
+    weight: QueryWeight | None = None
+    """Makes the request wait for a turn if its reads are large. Without it, they never wait and are never stopped."""
 
 
-def reading_of(request: PageRequest) -> Reading:
+def reading_of(request: PageRequest, weight: QueryWeight | None = None) -> Reading:
     """The consistency options of a request. Raises InvalidRequest."""
-    return Reading(is_stale(request.consistency), request.allow_partial)
+    return Reading(is_stale(request.consistency), request.allow_partial, weight)
 
 
 def groups_of(topology: Topology) -> Sequence[int]:

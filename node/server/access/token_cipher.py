@@ -24,15 +24,15 @@ TOKEN_FIELDS = ("next_page_token", "previous_page_token", "first_page_token")
 
 
 def with_encrypted_tokens(
-    handler: Callable[[Any, float, Permissions | None], Awaitable[Any]], secrets: ClusterSecrets
+    handler: Callable[..., Awaitable[Any]], secrets: ClusterSecrets
 ) -> Callable[..., Awaitable[Any]]:
     """Wrap a handler, so that the page tokens that users send and receive are encrypted."""
 
-    async def handle(request: Any, deadline: float, user: Permissions | None = None) -> Any:
+    async def handle(request: Any, deadline: float, user: Permissions | None = None, *further: object) -> Any:
         if user is not None and request.page_token and not is_made_by_client(request, user):
             request = copy(request)  # REST keeps its request, and shows the token in it
             request.page_token = decrypt_token(request.page_token, secrets)
-        response = await handler(request, deadline, user)
+        response = await handler(request, deadline, user, *further)
         for name in TOKEN_FIELDS if user is not None else ():
             if token := getattr(response, name, b""):
                 setattr(response, name, encrypt_token(token, secrets))

@@ -8,25 +8,23 @@ A request with a long timeout is *patient*. It may wait however long the queue i
 instead of refused (`PatientRequests`). A caller's patient requests have their own queue, and its others do not wait
 behind them.
 
-A request is priced by its own size, because its work is unknown. That suffices where a page bounds the work. A lookup
-that returns all its matches at once has no such bound, so it moves to the lane of large lookups when it turns out to
-have many (`LaneChange`). A few of those run at a time and finish, and small lookups do not wait behind the rest.
+A request is priced by its own size, because its work is unknown. A lookup or a query that turns out to be large moves
+to the lane of large lookups (lane_change.py). A few of those run at a time and finish, and small ones do not wait
+behind the rest.
 """
 
 import asyncio
 import heapq
+import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import count
 from math import inf, sqrt
 from typing import Final, NamedTuple
 
-from msgspec import Struct
-
 from ....api.errors import Overloaded, Reason
 from ....api.limits import KIB
 from ...runtime.clock import Clock
-from ..access.caller import Caller
 from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
 from .patient_requests import PATIENT_TIMEOUT_S, PatientRequests
 
@@ -60,6 +58,16 @@ number of callers is no overload, even on a slow machine: the queue can't grow, 
 WAITED_SHARE_MAX = 0.5
 """A request that has waited for this share of its timeout is refused, because it would hardly finish in time."""
 
+LARGE_WAITED_SHARE_MAX = 0.75
+"""That share for large lookups, which are passed over instead if their time is short."""
+
+RUN_MARGIN = 1.5
+"""A large lookup can finish if it has this many times the recent run time left."""
+
+LONG_QUEUE = 4
+"""While fewer large lookups wait, at least two may run, so that a huge one does not block the others. With a longer
+queue one is enough: every gateway runs its own on all leaders, and more of them would only finish later."""
+
 RETRY_AFTER_S_MIN = 0.05
 RETRY_AFTER_S_MAX = 0.15
 
@@ -70,8 +78,8 @@ LARGE_SHARE_MAX = 0.75
 CALM_INTERVALS = 10
 """After this many intervals without need for a limit, a lane stops measuring."""
 
-LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16), "large_lookups": (2, 2)}
-"""The lowest and the initial limit of each lane, as costs. With two, one huge lookup does not block all large ones."""
+LIMITS_BY_LANE: Final = {"writes": (128, 256), "batches": (128, 256), "queries": (4, 16), "large_lookups": (1, 1)}
+"""The lowest and the initial limit of each lane, as costs."""
 
 
 @dataclass(slots=True)
@@ -104,6 +112,7 @@ class WaitingRequest:
     key: QueueKey
     size: int
     timeout_s: float
+    deadline: float
     expires_at: float
     turn_has_come: "asyncio.Future[None]"
 
@@ -128,6 +137,9 @@ class Lane:
     lowest turn starts next. From the first wait on, the lane is *measuring*: it adjusts `concurrency` every INTERVAL_S,
     until it has been calm for CALM_INTERVALS. `refusals` is how often the client was refused before.
     """
+
+    _bytes_per_cost = BYTES_PER_COST
+    _waited_share_max = WAITED_SHARE_MAX
 
     def __init__(
         self,
@@ -168,7 +180,7 @@ class Lane:
         """Start a request of `size` bytes, if that needs no decision between callers."""
         if self.running_cost >= self.concurrency.limit or self.waiting or self._bytes.used >= self._large_bytes_max:
             return False
-        self.running_cost += 1 + size // BYTES_PER_COST
+        self.running_cost += 1 + size // self._bytes_per_cost
         self._bytes.used += size
         return True
 
@@ -180,7 +192,9 @@ class Lane:
         queue = self._queues.get(key) or CallerQueue(self._turn)
         self._check_wait(size, key, queue, self._wait_s_max(timeout_s, refusals))
         future = asyncio.get_running_loop().create_future()
-        request = WaitingRequest(key, size, timeout_s, now + WAITED_SHARE_MAX * timeout_s, future)
+        request = WaitingRequest(
+            key, size, timeout_s, now + timeout_s, now + self._waited_share_max * timeout_s, future
+        )
         self._add(request, queue)
         try:
             await future
@@ -188,7 +202,7 @@ class Lane:
             if request in self.waiting:
                 self._remove(request)
             elif not future.cancelled() and future.exception() is None:  # its turn came at the same moment
-                self.finish(size, self._clock.now())
+                self.release(size)
             raise
         finally:
             self.waited_s += self._clock.now() - now
@@ -204,16 +218,26 @@ class Lane:
             self._check_delay(1, key, queue, self._wait_s_max(timeout_s, refusals))
 
     def finish(self, size: int, started_at: float) -> None:
-        cost = 1 + size // BYTES_PER_COST
+        cost = 1 + size // self._bytes_per_cost
         self.running_cost -= cost
         self._bytes.used -= size
         if self._is_measuring:
             self.concurrency.record(cost, self._clock.now() - started_at)
             self._start_next()
 
+    def occupy(self, size: int) -> None:
+        """Count a request as running, whatever the limit is."""
+        self.running_cost += 1 + size // self._bytes_per_cost
+        self._bytes.used += size
+
+    def release(self, size: int) -> None:
+        """Like `finish`, for a request that has not done its work, and so has no latency to record."""
+        self.running_cost -= 1 + size // self._bytes_per_cost
+        self._bytes.used -= size
+        self._start_next()
+
     def _key_of(self, caller: str, timeout_s: float) -> QueueKey:
-        # A large lookup holds more memory than its size while it waits, so LARGE_LOOKUPS_WAITING limits it instead.
-        return QueueKey(caller, is_patient=timeout_s > PATIENT_TIMEOUT_S and self.name != "large_lookups")
+        return QueueKey(caller, is_patient=timeout_s > PATIENT_TIMEOUT_S)
 
     def _wait_s_max(self, timeout_s: float, refusals: int) -> float:
         wait_s = allowed_wait_s(timeout_s, refusals)
@@ -225,10 +249,8 @@ class Lane:
         """Raises Overloaded if a request may not wait."""
         if self._bytes.used + queue.size >= (self._large_bytes_max if size > SMALL_BYTES_MAX else self._bytes.limit):
             raise self._refusal(key, "bytes", f"{self._bytes.used} bytes of requests are in flight", RETRY_AFTER_S_MIN)
-        if self.name == "large_lookups" and len(self.waiting) < LARGE_LOOKUPS_WAITING:
-            return
         if size > TINY_BYTES_MAX or not self._has_room_for_tiny(key):
-            self._check_delay(1 + size // BYTES_PER_COST, key, queue, wait_s_max)
+            self._check_delay(1 + size // self._bytes_per_cost, key, queue, wait_s_max)
 
     def _has_room_for_tiny(self, key: QueueKey) -> bool:
         """A burst of patient requests does not take the room of the others."""
@@ -246,7 +268,7 @@ class Lane:
             raise self._refusal(key, "wait", f"{self.name} wait for {wait_s:.1f} s", wait_s)
 
     def _add(self, request: WaitingRequest, queue: CallerQueue) -> None:
-        turn, cost = max(self._turn, queue.next_turn), 1 + request.size // BYTES_PER_COST
+        turn, cost = max(self._turn, queue.next_turn), 1 + request.size // self._bytes_per_cost
         heapq.heappush(self._turns, (turn, next(self._arrivals), request))
         self._queues[request.key] = queue
         self.waiting[request] = None
@@ -264,7 +286,7 @@ class Lane:
         self._start_next()
 
     def _remove(self, request: WaitingRequest) -> None:
-        queue, cost = self._queues[request.key], 1 + request.size // BYTES_PER_COST
+        queue, cost = self._queues[request.key], 1 + request.size // self._bytes_per_cost
         del self.waiting[request]
         queue.cost -= cost
         queue.size -= request.size
@@ -278,20 +300,23 @@ class Lane:
 
     def _start_next(self) -> None:
         while self._turns and self.running_cost < self.concurrency.limit:
-            self._turn, _, request = heapq.heappop(self._turns)
+            request = self._take_next()
             if request.turn_has_come.done():  # its caller has gone, or it has expired
                 continue
             if request.expires_at <= self._clock.now():  # the intervals of a busy node end late
                 self._expire(request)
                 continue
             self._remove(request)
-            self.running_cost += 1 + request.size // BYTES_PER_COST
-            self._bytes.used += request.size
+            self.occupy(request.size)
             request.turn_has_come.set_result(None)
+
+    def _take_next(self) -> WaitingRequest:
+        self._turn, _, request = heapq.heappop(self._turns)
+        return request
 
     def _expire(self, request: WaitingRequest) -> None:
         self._remove(request)
-        reason = "the request has waited for half of its timeout"
+        reason = "the request has waited for at least half of its timeout"
         request.turn_has_come.set_exception(self._refusal(request.key, "deadline", reason, RETRY_AFTER_S_MAX))
 
     def _measure_interval(self) -> None:
@@ -318,14 +343,12 @@ class Lane:
             self._tolerates_burst = self.name == "queries"
 
     def _timeout_to_meet_s(self) -> float:
-        """The timeout of the most patient caller that waits, so that an impatient one does not throttle the others.
+        """The timeout that the limit must allow for. Only large lookups have one.
 
-        Only large lookups have one. Other requests often take long for reasons that a lower limit does not cure, such
-        as a distant leader or a shared commit. Running fewer of them would then complete fewer.
+        Other requests often take long for reasons that a lower limit does not cure, such as a distant leader or a
+        shared commit. Running fewer of them would then complete fewer.
         """
-        if self.name != "large_lookups":
-            return inf
-        return max([self._longest_timeout_s, *(each.timeout_s for each in self.waiting)]) or inf
+        return inf
 
     def _refusal(self, key: QueueKey, cause: str, reason: str, retry_after_s: float) -> Overloaded:
         self.refused[cause] += 1
@@ -338,27 +361,48 @@ class Lane:
         )
 
 
-class LaneChange(Struct, kw_only=True):
-    """Lets a running request continue in another lane. Afterwards it must `finish` in `lane`, unless that is None."""
+class LargeLane(Lane):
+    """The lane of large lookups and queries. One of them takes much of its timeout, so the lane considers deadlines.
 
-    lane: Lane | None
-    started_at: float
-    target: Lane
-    size: int
-    caller: Caller
-    deadline: float
-    clock: Clock
+    Under overload, the request that has waited longest has too little time left, and serving them in order would
+    complete none. So a turn goes to the first request that can still finish, judging by the recent run times.
+    """
 
-    async def move(self) -> None:
-        """Give up the place in the present lane, and return when the request runs in the target. Raises Overloaded."""
-        assert self.lane is not None, "only a running request moves"
-        self.lane.finish(self.size, self.started_at)
-        self.lane = None
-        if not self.target.try_start(self.size):
-            left_s = self.deadline - self.clock.now()
-            await self.target.wait(self.size, self.caller.name, left_s, self.caller.refusals)
-        self.lane = self.target
-        self.started_at = self.clock.now()
+    _bytes_per_cost = sys.maxsize  # their sizes say nothing about their work, so each costs 1
+    _waited_share_max = LARGE_WAITED_SHARE_MAX
+    _run_s = 0.0
+    """How long requests have lately run. It rises at once, and falls gradually."""
+
+    def finish(self, size: int, started_at: float) -> None:
+        took_s = self._clock.now() - started_at
+        self._run_s = max(took_s, (self._run_s + took_s) / 2)
+        super().finish(size, started_at)
+
+    def _key_of(self, caller: str, timeout_s: float) -> QueueKey:
+        # A large lookup holds more memory than its size while it waits, so LARGE_LOOKUPS_WAITING limits it instead.
+        return QueueKey(caller, is_patient=False)
+
+    def _check_delay(self, cost: int, key: QueueKey, queue: CallerQueue, wait_s_max: float) -> None:
+        if len(self.waiting) >= LARGE_LOOKUPS_WAITING:
+            super()._check_delay(cost, key, queue, wait_s_max)
+
+    def _take_next(self) -> WaitingRequest:
+        """The first request that has enough time left, or else the one that has the most."""
+        ends_at = self._clock.now() + RUN_MARGIN * self._run_s
+        chosen = min(self._turns, key=lambda each: (max(0.0, ends_at - each[2].deadline), each[0], each[1]))
+        # The list need not stay a heap. Expired requests go too, or they would stay while the overload lasts.
+        self._turns = [each for each in self._turns if each is not chosen and not each[2].turn_has_come.done()]
+        turn, _, request = chosen
+        self._turn = max(self._turn, turn)
+        return request
+
+    def _timeout_to_meet_s(self) -> float:
+        """The timeout of the most patient caller that waits, so that an impatient one does not throttle the others."""
+        return max([self._longest_timeout_s, *(each.timeout_s for each in self.waiting)]) or inf
+
+    def _end_interval(self, began_at: float, idle_before_s: float) -> None:
+        self.concurrency.set_lowest(2 if len(self.waiting) < LONG_QUEUE else 1)
+        super()._end_interval(began_at, idle_before_s)
 
 
 class Admission:
@@ -367,9 +411,13 @@ class Admission:
     def __init__(self, *, bytes_max: int, requests_max: int, clock: Clock, idle_s: Callable[[], float]) -> None:
         self.bytes = RequestBytes(bytes_max)
         patient_requests = PatientRequests(requests_max=requests_max, clock=clock)
-        self.lanes = {
-            name: Lane(
+
+        def new_lane(name: str) -> Lane:
+            kind = LargeLane if name == "large_lookups" else Lane
+            return kind(
                 name=name, request_bytes=self.bytes, patient_requests=patient_requests, clock=clock, idle_s=idle_s
             )
-            for name in LIMITS_BY_LANE
-        }
+
+        self.lanes = {name: new_lane(name) for name in LIMITS_BY_LANE}
+        self.without_turn = new_lane("queries")
+        """Counts the bytes of large queries that run without a turn. Nothing waits here: the leaders limit them."""

@@ -27,6 +27,9 @@ SHRINK_MAX = 0.7
 GROWTH_MAX = 4.0
 """The bounds of the factor of one adjustment."""
 
+BLIND_BUSY_SHARE = 0.5
+"""On a node that is busier, a lane with a timeout to meet grows only in intervals in which a request has finished."""
+
 SMOOTHING = 0.3
 """The weight of the last interval in the delay that decides whether the node is saturated."""
 
@@ -59,6 +62,10 @@ class ConcurrencyLimit:
         self._cost += cost
         self._cost_seconds += cost * min(latency_s, LATENCY_S_MAX)
 
+    def set_lowest(self, lowest: int) -> None:
+        self._lowest = lowest
+        self.limit = max(self.limit, lowest)
+
     def drain_s(self, cost: int) -> float:
         """How long this much work takes. 0 unless the node is saturated, because until then the limit grows."""
         if self._saturated_s < RATE_KNOWN_AFTER_S or not self._saturated_cost:
@@ -81,7 +88,9 @@ class ConcurrencyLimit:
         urgency = max(1.0, DELAY_TARGET_S / (TIMEOUT_SHARE * timeout_s))
         delay_s = busy_share * self._latency_s * urgency
         factor = (DELAY_TARGET_S / delay_s) ** GAIN if delay_s else inf
-        if factor > 1 and was_full:
+        # Long requests on a busy node, of which none has ended yet: more of them would only delay the first result.
+        is_blind = not cost and busy_share > BLIND_BUSY_SHARE and timeout_s < inf
+        if factor > 1 and was_full and not is_blind:
             self.limit *= min(GROWTH_MAX, factor)
         elif factor < 1 and cost:
             self.limit = max(self._lowest, self.limit * max(SHRINK_MAX, factor))

@@ -21,8 +21,9 @@ from ringhold.node.gateway import batches, gateway
 from ringhold.node.gateway import leader_service as service
 from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.peers import links
+from ringhold.node.query import large_queries
 from ringhold.node.query.execution import counts
-from ringhold.node.query.leader import kept_views, local_query, sorting
+from ringhold.node.query.leader import kept_views, large_reads, local_query, sorting
 from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues, outcome_sweeper
 from ringhold.node.replication.applier import ApplierConfig
@@ -212,6 +213,10 @@ LIMITS: Mapping[str, Limit] = {
             *constants("OPERATION_WORK", 16_384, batches),
             *constants("MATCH_WORK", 16_384, local_query),
             *constants("WORK_PER_SLICE", 512, slices),
+            *constants("SMALL_QUERY_MAX", 1, large_queries),
+            *constants("SMALL_READ_MIN", 1, large_queries),
+            *constants("JOINT_FACTOR", 0, large_queries),
+            *constants("NEVER_STOPPED", 0, large_reads),
             *constants("CHECKING_WORK_MAX", 1, batches),
             *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
             *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),

@@ -7,7 +7,7 @@ real transports would report: a refused connection, a lost connection, or no res
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import count
 from math import inf
 from types import SimpleNamespace
@@ -215,6 +215,16 @@ class SimulatedGossip:
 UNWRAPS = {each.request_type: each.unwrap for each in methods.METHODS.values() if each.unwrap}
 
 
+class OpenLane:
+    """A lane of large lookups without a limit. Leaders may still stop a large read, which the gateway then repeats."""
+
+    async def move(self) -> None:
+        pass
+
+    def step_aside(self) -> None:
+        pass
+
+
 class ClientService:
     """Handles client calls as node/server/dispatcher.py does (deadlines, errors), without limits and metrics."""
 
@@ -229,7 +239,7 @@ class ClientService:
             "Get": (kv_pb2.GetRequest, gateway.get),
             "Set": (kv_pb2.SetRequest, gateway.mutate),
             "Delete": (kv_pb2.DeleteRequest, gateway.mutate),
-            "GetByIndex": (kv_pb2.GetByIndexRequest, gateway.get_by_index),
+            "GetByIndex": (kv_pb2.GetByIndexRequest, partial(gateway.get_by_index, large_lane=OpenLane())),
             "PlainGet": (engine_pb2.GetRequest, plain.get),
             "PlainSet": (engine_pb2.SetRequest, plain.set),
             "PlainDelete": (engine_pb2.DeleteRequest, plain.delete),
@@ -238,9 +248,9 @@ class ClientService:
             "Patch": (kv_pb2.PatchRequest, gateway.mutate),
             "Touch": (kv_pb2.TouchRequest, gateway.mutate),
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
-            "Scan": (kv_pb2.ScanRequest, gateway.scan),
-            "Query": (queries_pb2.QueryRequest, gateway.query),
-            "Aggregate": (queries_pb2.AggregateRequest, gateway.aggregate),
+            "Scan": (kv_pb2.ScanRequest, partial(gateway.scan, large_lane=OpenLane())),
+            "Query": (queries_pb2.QueryRequest, partial(gateway.query, large_lane=OpenLane())),
+            "Aggregate": (queries_pb2.AggregateRequest, partial(gateway.aggregate, large_lane=OpenLane())),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
             "DeleteByCriteria": (queries_pb2.DeleteByCriteriaRequest, gateway.delete_by_criteria),
             "PatchFirst": (queries_pb2.PatchFirstRequest, gateway.patch_first),

@@ -118,11 +118,11 @@ async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_
         gateway, ask, alone = await asker(cluster)
         answer, latency_s = gateway._index_page, 0.7 * (cluster.deadline - cluster.clock.now())
 
-        async def slowly(request, deadline, user):
+        async def slowly(request, deadline, user, weight):
             await cluster.clock.sleep(min(latency_s, deadline - cluster.clock.now()))
             if cluster.clock.now() > deadline - 0.001:
                 raise error_for("INCOMPLETE", "no answer in time")
-            return await answer(request, deadline, user)
+            return await answer(request, deadline, user, weight)
 
         gateway._index_page = slowly
         assert await asyncio.gather(*map(ask, VALUES), return_exceptions=True) == alone

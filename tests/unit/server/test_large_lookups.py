@@ -4,6 +4,7 @@ import asyncio
 from collections import Counter
 from dataclasses import replace
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
@@ -143,11 +144,11 @@ async def test_lookups_that_wait_for_distant_leaders_run_side_by_side():
 
 @virtual_time
 async def test_callers_that_go_away_leave_no_place_taken():
-    """Two run, and the others wait."""
+    """One runs, and the others wait."""
     node = Node()
     calls = [asyncio.ensure_future(node.look_up(LARGE)) for _ in range(4)]
     await pass_time(4.5 * PAGE_S)
-    assert len(node.dispatcher.admission.lanes["large_lookups"].waiting) == 2
+    assert len(node.dispatcher.admission.lanes["large_lookups"].waiting) == 3
     for call in calls:
         call.cancel()
     await asyncio.wait(calls)
@@ -165,8 +166,10 @@ async def test_only_a_lookup_with_more_than_a_page_waits(monkeypatch, waiting_by
         async def wait_as_large():
             seen.append("waited")
 
+        large_lane = SimpleNamespace(move=wait_as_large)
+
         for values in ([b"v", b"v"], [b"v", b"v", b"v"], [b"v", b"v", b"v"], [b"v", b"v", b"w"], [b"v", b"v", b"w"]):
             await cluster.store(*(set_request(b"%d" % at, b"", {"i": value}) for at, value in enumerate(values)))
             request = GetByIndexRequest(index="i", value=b"v")
-            seen.append(b"".join((await service.get_by_index(request, cluster.deadline, None, wait_as_large)).keys))
+            seen.append(b"".join((await service.get_by_index(request, cluster.deadline, None, large_lane)).keys))
         assert seen == [b"01", "waited", b"012", "waited", b"012", "waited", b"01", b"01"]

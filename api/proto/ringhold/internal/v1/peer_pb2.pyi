@@ -608,7 +608,7 @@ class ProposeReply(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., failures: _Optional[_Mapping[int, Failure]] = ..., changed_bytes: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "united", "order_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix", "sort", "is_covered", "needs_gapless_index")
+    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "united", "order_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix", "sort", "is_covered", "needs_gapless_index", "small_slices", "joint_slices_max")
     class DeclaredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -649,6 +649,8 @@ class QueryRequest(_message.Message):
     SORT_FIELD_NUMBER: _ClassVar[int]
     IS_COVERED_FIELD_NUMBER: _ClassVar[int]
     NEEDS_GAPLESS_INDEX_FIELD_NUMBER: _ClassVar[int]
+    SMALL_SLICES_FIELD_NUMBER: _ClassVar[int]
+    JOINT_SLICES_MAX_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
     index: str
     start: bytes
@@ -682,7 +684,9 @@ class QueryRequest(_message.Message):
     sort: SortQuery
     is_covered: bool
     needs_gapless_index: bool
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., united: _Optional[_Iterable[_Union[UnitedIndex, _Mapping]]] = ..., order_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ..., sort: _Optional[_Union[SortQuery, _Mapping]] = ..., is_covered: bool = ..., needs_gapless_index: bool = ...) -> None: ...
+    small_slices: int
+    joint_slices_max: int
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., united: _Optional[_Iterable[_Union[UnitedIndex, _Mapping]]] = ..., order_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ..., sort: _Optional[_Union[SortQuery, _Mapping]] = ..., is_covered: bool = ..., needs_gapless_index: bool = ..., small_slices: _Optional[int] = ..., joint_slices_max: _Optional[int] = ...) -> None: ...
 
 class SortQuery(_message.Message):
     __slots__ = ("fields", "inverted", "descending", "examined_max", "start", "end", "sort_id", "index")
@@ -790,7 +794,7 @@ class GroupCount(_message.Message):
     def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ..., mark: _Optional[bytes] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries", "slices", "is_stopped")
     PAIRS_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -809,6 +813,8 @@ class QueryReply(_message.Message):
     IS_SORTING_FIELD_NUMBER: _ClassVar[int]
     INDEX_HAS_ALL_MATCHES_FIELD_NUMBER: _ClassVar[int]
     SORTS_ARRAYS_BY_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    SLICES_FIELD_NUMBER: _ClassVar[int]
+    IS_STOPPED_FIELD_NUMBER: _ClassVar[int]
     pairs: _containers.RepeatedScalarFieldContainer[bytes]
     rows: _containers.RepeatedScalarFieldContainer[bytes]
     has_more: bool
@@ -827,7 +833,9 @@ class QueryReply(_message.Message):
     is_sorting: bool
     index_has_all_matches: bool
     sorts_arrays_by_entries: bool
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ...) -> None: ...
+    slices: int
+    is_stopped: bool
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., slices: _Optional[int] = ..., is_stopped: bool = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")

@@ -1,0 +1,127 @@
+"""Moves a query that turns out to be large to the lane of large lookups, so that small ones need not wait (P13).
+
+A query begins in the lane of queries, and each leader counts the slices of its read (leader/large_reads.py). Then:
+
+* A small read just ends. That is the usual case.
+* A large read goes on if the leader has room for it. The query only leaves its lane, and loses no work.
+* Otherwise the leader stops it. The query waits for a *turn* in the large lane, and then repeats the read, which is
+  not stopped again.
+
+The gateway remembers which queries were large. The next time they wait for a turn first, so a refusal wastes no work.
+Leaders up to release 0.8.0 neither count nor stop. No result depends on any of this. See docs/internals/network.md.
+"""
+
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol, TypeVar
+
+from ...api._internal.slicing import per_slice
+from ...api.limits import KIB
+from ..statemachine.query_spec import SMALL_QUERY_MAX, QuerySpec, ReadBudget
+
+SMALL_READ_MIN = 10
+"""The leaders share SMALL_QUERY_MAX in proportion to their groups. Each gets at least this many slices, because
+matches can be spread unevenly."""
+
+GROUP_WORK = 2 * KIB
+"""A small read gets this much more work for each of its groups, in which it must seek."""
+
+JOINT_FACTOR = 32
+"""A leader's large reads may together take this many times the slices of a small one, before it stops some. Higher:
+more queries of a middle size run side by side without losing work, and a burst of huge ones loses more."""
+
+REMEMBERED_MAX = 4_096
+"""The size at which the memory of large queries is cleared. Each of them then begins as a small one, once."""
+
+Result = TypeVar("Result")
+
+
+class ReadStopped(Exception):
+    """A leader has given up a large read, because others are running. It must wait for a turn, and start over."""
+
+
+class LargeLaneEntry(Protocol):
+    """The way of one request into the lane of large lookups (`LaneChange` in server/admission/)."""
+
+    async def move(self) -> None:
+        """Return when the request has a turn. Raises RingholdError if it is refused, or its caller has gone."""
+
+    def step_aside(self) -> None:
+        """Give up the place among the small queries, but keep running. Does nothing after `move` or at the end."""
+
+
+class QueryWeight:
+    """Tracks how large the query of one request is. `known_large` is the gateway's memory of large queries.
+
+    A request may make several reads, as for an offset. Their work adds up, and the first one identifies the query.
+    """
+
+    __slots__ = ("_first_read", "_has_turn", "_heaviest", "_known_large", "_lane", "_weight")
+
+    def __init__(self, lane: LargeLaneEntry, known_large: set[int]) -> None:
+        self._lane = lane
+        self._known_large = known_large
+        self._first_read: tuple[QuerySpec, Sequence[int]] | None = None
+        self._has_turn = False
+        self._weight = 0.0  # of the reads that have ended, as a multiple of the largest small query
+        self._heaviest = 0.0  # the largest weight that a leader has reported for the current read
+
+    async def run(self, spec: QuerySpec, groups: Sequence[int], read: Callable[[], Awaitable[Result]]) -> Result:
+        """Run a read of `spec`, after a turn if it needs one. `read` must use `budget` and `record` for each leader."""
+        if self._first_read is None:
+            self._first_read = spec, groups
+            is_large = bool(self._known_large) and self._identity() in self._known_large
+        else:
+            is_large = self._weight > 1
+        if is_large and not self._has_turn:
+            await self._wait_for_turn()
+
+        try:
+            result = await read()
+        except ReadStopped:
+            self._remember()
+            await self._wait_for_turn()
+            result = await read()
+
+        self._weight += self._heaviest
+        self._heaviest = 0.0
+        if self._weight > 1:
+            self._remember()
+        elif self._has_turn:  # it has shrunk
+            self._known_large.discard(self._identity())
+        return result
+
+    def budget(self, groups: int, groups_in_all: int) -> ReadBudget:
+        """The budget of the leader that reads `groups` of the query's `groups_in_all` groups."""
+        small_slices = max(SMALL_READ_MIN, SMALL_QUERY_MAX * groups // groups_in_all)
+        small_slices += groups // per_slice(GROUP_WORK)
+        if self._has_turn:
+            return ReadBudget(small_slices)
+        return ReadBudget(small_slices, JOINT_FACTOR * small_slices, self._leave_small_lane)
+
+    def record(self, slices: int, groups: int, groups_in_all: int) -> None:
+        """Note how many slices a leader has taken."""
+        if slices:
+            self._heaviest = max(self._heaviest, slices / self.budget(groups, groups_in_all).small_slices)
+
+    def _leave_small_lane(self) -> None:
+        self._remember()
+        self._lane.step_aside()
+
+    async def _wait_for_turn(self) -> None:
+        await self._lane.move()
+        self._has_turn = True
+
+    def _remember(self) -> None:
+        if len(self._known_large) >= REMEMBERED_MAX:
+            self._known_large.clear()
+        self._known_large.add(self._identity())
+
+    def _identity(self) -> int:
+        """A hash of what decides the work of the first read. It omits the id of a sort, which differs for each call."""
+        assert self._first_read is not None, "a read has begun"
+        spec, groups = self._first_read
+        source, test, result = spec.source, spec.test, spec.result
+        read = source.index, source.bounds, source.descending, tuple(source.ranges), tuple(groups)
+        tested = test.filter and test.filter.text, tuple(map(tuple, test.where)), test.key_prefixes, test.hash_tag
+        returned = spec.limits.matches_max, result.with_records, result.count_only, result.sorting is None
+        return hash((read, tested, returned))

@@ -1,0 +1,101 @@
+"""Finds out which reads of a leader are large, and stops some of them if too many run at once (P13).
+
+Nobody knows the work of a query in advance, so the leader counts the slices of each read. A read that exceeds the
+`small_slices` of its budget is *large*. Large reads share the CPU, so forty of them would all miss their deadlines,
+and would hold all slots until then. The leader therefore stops the younger ones. Their gateways let them wait for a
+turn, and then ask again with a budget that forbids stopping (query/large_queries.py).
+
+A stopped read has worked in vain. So none is stopped while all are still quick, and the oldest never is.
+"""
+
+import asyncio
+from math import inf
+
+from ...runtime.slices import SLICE_S_MAX
+from ...statemachine.query_spec import ReadBudget
+from ..large_queries import ReadStopped
+from .prefetching import Pause
+
+COUNTED_AGAIN_AFTER_S = SLICE_S_MAX / 3
+"""A slice counts once more for each such time that it has taken, as with a costly pattern. The time counts only up to
+SLICE_S_MAX, so that one stall of the machine makes no read large."""
+
+NEVER_STOPPED = 2
+"""A large read goes on if fewer others are older or have a turn. One or two callers thus never repeat work."""
+
+LARGE_READS_MAX = 16
+"""Half of the slots, so that small reads get the rest. A leader is *crowded* if it has more large reads than this, or
+if they have together taken more than `joint_slices_max`. It then stops all that it may."""
+
+CROWDED_S = 1.0
+"""How long a leader stays crowded. Otherwise the rest of a burst would take the places of those that it has stopped."""
+
+
+HUGE_SHARE = 0.2
+"""Beside a read that has taken this share of `joint_slices_max`, others are stopped at once. They would soon crowd the
+leader, and then lose more work."""
+
+
+class LargeReads:
+    """The large reads that are running on one leader."""
+
+    def __init__(self) -> None:
+        self._reads: list[MeteredRead] = []  # in the order in which they became large
+        self._crowded_until = -inf
+
+    def add(self, read: "MeteredRead") -> None:
+        self._reads.append(read)
+
+    def remove(self, read: "MeteredRead") -> None:
+        self._reads.remove(read)
+
+    def must_stop(self, read: "MeteredRead") -> bool:
+        joint_max = read.budget.joint_slices_max
+        if joint_max is None or self._rank_of(read) < NEVER_STOPPED:
+            return False
+        now, slices = asyncio.get_running_loop().time(), [each.slices for each in self._reads]
+        if len(slices) > LARGE_READS_MAX or sum(slices) > joint_max:
+            self._crowded_until = now + CROWDED_S
+        return now < self._crowded_until or max(slices) > HUGE_SHARE * joint_max
+
+    def _rank_of(self, read: "MeteredRead") -> int:
+        """How many reads take precedence: the older ones, and unless it is the oldest, those that can't be stopped."""
+        older = self._reads.index(read)
+        if not older:
+            return 0
+        return older + sum([each.budget.joint_slices_max is None for each in self._reads[older:]])
+
+
+class MeteredRead:
+    """Counts the slices of one read, which pauses through `pause`. It must `end`, whatever happens."""
+
+    __slots__ = ("_is_large", "_large_reads", "_now", "_pause", "_resumed_at", "budget", "slices")
+
+    def __init__(self, *, large_reads: LargeReads, budget: ReadBudget, pause: Pause) -> None:
+        self.budget = budget
+        self.slices = 0
+        self._large_reads = large_reads
+        self._pause = pause
+        self._is_large = False
+        self._now = asyncio.get_running_loop().time
+        self._resumed_at = self._now()
+
+    async def pause(self) -> None:
+        """Wait for the next slice. Raises ReadStopped."""
+        budget = self.budget
+        self.slices += 1 + int(min(self._now() - self._resumed_at, SLICE_S_MAX) / COUNTED_AGAIN_AFTER_S)
+        if not self._is_large and self.slices > budget.small_slices:
+            self._is_large = True
+            self._large_reads.add(self)
+            if budget.on_large is not None:
+                budget.on_large()
+        if self._is_large and self._large_reads.must_stop(self):
+            raise ReadStopped
+        if budget.wait_until_wanted is not None:
+            await budget.wait_until_wanted()
+        await self._pause()
+        self._resumed_at = self._now()
+
+    def end(self) -> None:
+        if self._is_large:
+            self._large_reads.remove(self)

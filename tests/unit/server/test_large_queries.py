@@ -1,0 +1,274 @@
+"""Large sorts, counts and pages run a few at a time, so that some finish and small queries pass (P13).
+
+The dispatchers, gateways and leaders are real. Times are virtual: each slice of a read takes SLICE_S on one processor,
+which all nodes share.
+"""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+from functools import partial
+from itertools import cycle
+
+import pytest
+from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
+from support.call_server import dispatcher_of, plain_caller
+from support.client_core import set_request
+from support.small_cluster import small_cluster
+from support.virtual_time import end_tasks, pass_time, virtual_time
+
+from ringhold.api.errors import error_for
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.node.query import large_queries
+from ringhold.node.query.leader import large_reads, local_query
+from ringhold.node.runtime import slices
+from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.server.admission.admission import Admission
+from ringhold.node.server.methods import KV, METHODS, QUERIES
+
+pytestmark = pytest.mark.long
+
+RECORDS = 300
+SLICE_S = 0.002
+CALLERS = 40
+QUERY, AGGREGATE = METHODS[f"{QUERIES}/Query"], METHODS[f"{QUERIES}/Aggregate"]
+SCAN, LOOKUP = METHODS[f"{KV}/Scan"], METHODS[f"{KV}/GetByIndex"]
+ONE_AND_THREE = pytest.mark.parametrize("nodes", ["a", "abc"])
+
+
+@pytest.fixture(autouse=True)
+def small_budgets(monkeypatch):
+    """A query of all records is about as many times the largest small one as a sort of 20,000 really is."""
+    monkeypatch.setattr(slices, "WORK_PER_SLICE", 512)
+    monkeypatch.setattr(large_queries, "SMALL_QUERY_MAX", 3)
+    monkeypatch.setattr(large_queries, "SMALL_READ_MIN", 1)
+
+
+def all_but(number):
+    """Filters with different numbers differ, but match the same records."""
+    return json.dumps({"n": {"$ne": -1 - number}})
+
+
+def sort(number=0, prefix=b""):
+    criteria = {"prefix": prefix, "allow_scan": True, "filter": all_but(number)}
+    return QUERY, queries_pb2.QueryRequest(criteria=criteria, order_by=["-n"], limit=3)
+
+
+def filtered_count(number=0):
+    return LOOKUP, kv_pb2.GetByIndexRequest(
+        index="all", filtered={"fields": [{"prefix": b"v"}]}, filter=all_but(number), count_only=True
+    )
+
+
+def filtered_page(number=0):
+    return SCAN, kv_pb2.ScanRequest(filtered={"range": {}}, filter=json.dumps({"n": {"$in": [7, 299, -1 - number]}}))
+
+
+def aggregate(number=0):
+    return AGGREGATE, queries_pb2.AggregateRequest(criteria={"allow_scan": True, "filter": all_but(number)})
+
+
+def lookup():
+    return LOOKUP, kv_pb2.GetByIndexRequest(index="n", equals=b"7")
+
+
+class Shop:
+    """Sends requests to the nodes in turn. `slices` counts the work of all of them."""
+
+    def __init__(self, cluster, monkeypatch):
+        self.cluster, self.slices = cluster, 0
+        self._processor = BusyNode(capacity=1)
+        self.dispatchers = [self._dispatcher_of(node.gateway) for node in cluster.nodes.values()]
+        self._next_dispatcher = cycle(self.dispatchers)
+        monkeypatch.setattr(local_query, "next_slice", self._run_slice)
+        monkeypatch.setattr(local_query, "next_idle_slice", self._run_slice)
+
+    def _dispatcher_of(self, gateway):
+        handlers = {
+            QUERY: gateway.query,
+            AGGREGATE: gateway.aggregate,
+            SCAN: gateway.scan,
+            LOOKUP: gateway.get_by_index,
+        }
+        dispatcher = dispatcher_of(handlers, clock=LoopClock())
+        dispatcher.admission = Admission(
+            bytes_max=MIB, requests_max=4_096, clock=LoopClock(), idle_s=self._processor.idle_s
+        )
+        return dispatcher
+
+    async def _run_slice(self):
+        self.slices += 1
+        await self._processor.compute(SLICE_S)
+
+    async def call(self, method, request, timeout_s=10.0):
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await next(self._next_dispatcher).call(method, request, plain_caller(), timeout_s)
+        except TimeoutError as error:
+            raise error_for("NO_ANSWER", "no answer came in time") from error
+
+    async def seconds_of(self, method, request):
+        return (await timed(partial(self.call, method, request))).seconds
+
+    async def at_once(self, queries, timeout_s=10.0):
+        return await asyncio.gather(*(timed(partial(self.call, *each, timeout_s)) for each in queries))
+
+    def is_idle(self):
+        lanes = [lane for each in self.dispatchers for lane in each.admission.lanes.values()]
+        lanes += [each.admission.without_turn for each in self.dispatchers]
+        has_bytes = any(each.admission.bytes.used for each in self.dispatchers)
+        return not has_bytes and not any(lane.running_cost or lane.waiting for lane in lanes)
+
+
+@asynccontextmanager
+async def shop_of(nodes, monkeypatch):
+    async with small_cluster(*nodes) as cluster:
+        values = {at: json.dumps({"n": at, "note": "x" * 1_500}).encode() for at in range(RECORDS)}
+        await cluster.store(
+            *(set_request(b"%03d" % at, value, {"all": b"v", "n": b"%d" % at}) for at, value in values.items())
+        )
+        yield Shop(cluster, monkeypatch)
+
+
+@ONE_AND_THREE
+@pytest.mark.parametrize("query", [sort, filtered_count, filtered_page])
+@virtual_time
+async def test_small_queries_pass_a_burst_of_large_ones_of_which_some_finish(nodes, query, monkeypatch):
+    """Ten could finish one after another. The sorts all differ, the others are alike and known to one gateway."""
+    async with shop_of(nodes, monkeypatch) as shop:
+        alone_s = await shop.seconds_of(*query())
+        queries = [query(number + 1 if query is sort else 0) for number in range(CALLERS)]
+        large, lookups, small_sorts = await asyncio.gather(
+            shop.at_once(queries, 10 * alone_s),
+            open_loop(partial(shop.call, *lookup()), 2 / alone_s, 10 * alone_s),
+            open_loop(partial(shop.call, *sort(prefix=b"007")), 1 / alone_s, 10 * alone_s),
+        )
+        assert reasons(lookups + small_sorts) == {"OK"}
+        assert max(each.seconds for each in lookups + small_sorts) <= 2 * alone_s
+        assert sum(each.reason == "OK" for each in large) >= 4
+        assert shop.is_idle()
+
+
+@ONE_AND_THREE
+@virtual_time
+async def test_large_sorts_keep_finishing_under_a_lasting_overload(nodes, monkeypatch):
+    """Each caller allows for six sorts in a row, and asks again at once. Two on each gateway would be too many."""
+    async with shop_of(nodes, monkeypatch) as shop:
+        alone_s = await shop.seconds_of(*sort())
+        begin, end, ended = now() + 7 * alone_s, now() + 16 * alone_s, []
+
+        async def repeat():
+            while now() < end:
+                ended.append(await timed(partial(shop.call, *sort(), 6 * alone_s)))
+
+        await asyncio.gather(*(repeat() for _ in range(CALLERS)))
+        assert goodput(ended, begin, end) >= 1 / 3 / alone_s
+        assert shop.is_idle()
+
+
+@ONE_AND_THREE
+@pytest.mark.parametrize(("callers", "prefix"), [(1, b""), (2, b""), (16, b"00")])
+@virtual_time
+async def test_a_few_large_sorts_or_many_of_a_middle_size_repeat_no_work(nodes, callers, prefix, monkeypatch):
+    monkeypatch.setattr(large_queries, "SMALL_QUERY_MAX", 1)  # so that ten records are no longer small
+    monkeypatch.setattr(large_queries, "JOINT_FACTOR", 200)
+    async with shop_of(nodes, monkeypatch) as shop:
+        await shop.call(*sort(99, prefix))
+        slices_alone, shop.slices = shop.slices, 0
+        assert slices_alone > len(nodes)
+        assert reasons(await shop.at_once([sort(number, prefix) for number in range(callers)])) == {"OK"}
+        assert shop.slices == callers * slices_alone
+
+
+@pytest.mark.parametrize(
+    ("nodes", "query"), [("a", sort), *(("abc", each) for each in (sort, filtered_count, filtered_page, aggregate))]
+)
+@virtual_time
+async def test_a_query_that_was_stopped_has_the_same_result(nodes, query, monkeypatch):
+    async with shop_of(nodes, monkeypatch) as shop:
+        monkeypatch.setattr(local_query, "AGGREGATE_S_MAX", 10.0)  # or the time would decide where its pages end
+        expected = await shop.call(*query(1))
+        slices_alone, shop.slices = shop.slices, 0
+        monkeypatch.setattr(large_reads, "NEVER_STOPPED", 0)
+        monkeypatch.setattr(large_queries, "JOINT_FACTOR", 0)
+        found = await shop.call(*query(2))
+        assert shop.slices > slices_alone
+        for each in (found, expected):
+            each.ClearField("next_page_token")  # it has a checksum of the filter
+        if query is aggregate:  # the leaders' parts come in any order
+            found, expected = (sorted(map(str, each.parts)) for each in (found, expected))
+        assert found == expected
+        assert shop.is_idle()
+
+
+@virtual_time
+async def test_leaders_of_an_earlier_release_neither_stop_nor_fail_a_query(monkeypatch):
+    """They ignore the budget. Likewise a leader never stops the read of a gateway that sends none."""
+
+    def drop_budget(_source, _target, request):
+        if request.HasField("query"):
+            request.query.ClearField("small_slices")
+            request.query.ClearField("joint_slices_max")
+
+    async with shop_of("abc", monkeypatch) as shop:
+        expected = (await shop.call(*sort(99))).records
+        shop.cluster.request_faults = drop_budget
+        monkeypatch.setattr(large_queries, "JOINT_FACTOR", 0)
+        responses = await asyncio.gather(*(shop.call(*sort(number)) for number in range(6)))
+        assert [each.records for each in responses] == [expected] * 6
+
+
+@virtual_time
+async def test_an_attempt_that_may_not_be_stopped_outlives_the_sort_that_it_has_joined(monkeypatch):
+    """A gateway of an earlier release would take the reply of a stopped read for an empty result."""
+    async with shop_of("a", monkeypatch) as shop:
+        method, request = sort()
+        request.sort_id = b"one call"
+        monkeypatch.setattr(large_reads, "NEVER_STOPPED", 0)
+        monkeypatch.setattr(large_queries, "JOINT_FACTOR", 4)
+        first = asyncio.ensure_future(shop.call(method, request))
+        await pass_time(3 * SLICE_S)
+        await end_tasks([first])
+        response = await shop.cluster.nodes["a"].gateway.query(request, shop.cluster.deadline)
+        assert [each.key for each in response.records] == [b"299", b"298", b"297"]
+        assert shop.is_idle()
+
+
+@virtual_time
+async def test_a_query_that_was_large_waits_before_it_reads_until_it_has_shrunk(monkeypatch):
+    async with shop_of("a", monkeypatch) as shop:
+        lane = shop.dispatchers[0].admission.lanes["large_lookups"]
+
+        async def must_wait():
+            lane.occupy(0)
+            lane.occupy(0)
+            shop.slices = 0
+            call = asyncio.ensure_future(shop.call(*sort()))
+            await pass_time(0.05)
+            waits_without_work = bool(lane.waiting) and not shop.slices
+            lane.release(0)
+            lane.release(0)
+            await call
+            return waits_without_work
+
+        assert [await must_wait(), await must_wait()] == [False, True]
+        await shop.cluster.nodes["a"].gateway.delete_range(
+            kv_pb2.DeleteRangeRequest(range={"start": b"001"}), now() + 10
+        )
+        assert [await must_wait(), await must_wait()] == [True, False]
+
+
+@ONE_AND_THREE
+@virtual_time
+async def test_the_work_for_a_caller_that_has_gone_stops_within_half_a_second(nodes, monkeypatch):
+    monkeypatch.setitem(globals(), "SLICE_S", 0.01)
+    async with shop_of(nodes, monkeypatch) as shop:
+        call = asyncio.ensure_future(shop.call(*sort()))
+        await pass_time(0.1)
+        await end_tasks([call])
+        await pass_time(0.5)
+        slices_so_far = shop.slices
+        await pass_time(3)
+        assert shop.slices == slices_so_far < 70
+        assert shop.is_idle()
