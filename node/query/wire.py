@@ -61,9 +61,10 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         examined_max=spec.limits.examined_max,
         all_indexes=spec.source.all_indexes,
         key_prefixes=spec.test.key_prefixes,
-        small_slices=spec.budget.small_slices,
         joint_slices_max=spec.budget.joint_slices_max,
     )
+    if spec.budget.small_slices != SMALL_QUERY_MAX:
+        query.small_slices = spec.budget.small_slices
     if (
         spec.source.ranges
         or spec.source.declared
