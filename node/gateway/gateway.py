@@ -224,8 +224,8 @@ class Gateway:
         The replicas can usually find the anchor of the first attempt while they apply the command, at no extra commit.
         """
         if can_find_anchor(command.anchor_ms, command.owner, self._topology().feature_level):
-            command.anchor_ms = await sending_time_ms(self.router, group_of_partition(partition), deadline)
-            command.finds_anchor = True
+            sent_ms = await sending_time_ms(self.router, group_of_partition(partition), deadline)
+            command.leave_anchor_to_replicas(sent_ms)
         else:
             await self._learn_anchor(command, partition, deadline)
 

@@ -386,7 +386,7 @@ def as_parsed(command: Command | ParsedCommand, encoded: bytes) -> ParsedCommand
 def anchor_ahead_ms_max(command: Command | ParsedCommand) -> int:
     """How far the anchor of a command may be ahead of the leader's log time."""
     if command.finds_anchor:
-        # Its anchor says when it was sent, and replicas reject it a minute after that (statemachine/anchor_notes.py).
+        # It has `sent_ms` in place of an anchor, and replicas reject it a minute later (statemachine/anchor_notes.py).
         # A time in the future would extend that minute, and also the life of the anchor in an IN_DOUBT error.
         return 0
     is_from_level_1 = command.owner is None  # from feature level 2 on, every client's command names its user

@@ -4,11 +4,22 @@ The partition keeps that time in a *note* (statemachine/anchor_notes.py). Usuall
 note, in one round of consensus. The gateway must instead learn the anchor beforehand if the request has several steps
 or commands, or if a replica may not know such commands. It then resolves the note's name: resolving an unknown request
 stores the log time, and every repetition returns that time. See docs/internals/network.md.
+
+Requests and commands have a single number for the anchor, which means one of five things:
+
+    name                 meaning                                                  who replaces it by an anchor
+    `anchor_ms`          the anchor: the log time from which the outcome is kept
+    NO_ANCHOR            the caller has none                                      this module; without an id, the router
+    ANCHOR_WANTED        the caller asks for the anchor, and nothing is applied   the caller, from the error
+    PROVISIONAL_ANCHORS  "that of my first attempt", from an IN_DOUBT error       `anchor_to_use`
+    `sent_ms`            when a command that `finds_anchor` was sent              the replicas
+
+Only `anchor_ms` and `sent_ms` get into a log. The other three are *lacking* anchors.
 """
 
 from collections.abc import Sequence
 
-from ...api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
+from ...api._internal.wire.commands import ANCHOR_WANTED, NO_ANCHOR, PROVISIONAL_ANCHORS
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ..statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
@@ -25,41 +36,42 @@ time. Beyond it, the caller has only the guarantee of a request without an ancho
 EXPIRED_ANCHOR = 1
 
 
-def lacks_anchor(anchor_ms: int) -> bool:
+def lacks_anchor(given: int) -> bool:
     """Whether the anchor in a request is no log time, so that the notes decide."""
-    return anchor_ms in (0, ANCHOR_WANTED) or anchor_ms in PROVISIONAL_ANCHORS
+    return given in (NO_ANCHOR, ANCHOR_WANTED) or given in PROVISIONAL_ANCHORS
 
 
-def can_find_anchor(anchor_ms: int, owner: bytes | None, feature_level: int) -> bool:
+def can_find_anchor(given: int, owner: bytes | None, feature_level: int) -> bool:
     """Whether the only command of a request with this anchor may find the real one itself."""
-    return anchor_ms == 0 and owner is not None and feature_level >= FINDS_ANCHOR_LEVEL
+    return given == NO_ANCHOR and owner is not None and feature_level >= FINDS_ANCHOR_LEVEL
 
 
 async def sending_time_ms(router: Router, group: int, deadline: float) -> int:
-    """The anchor of a command that `finds_anchor`: the present log time. Raises Unavailable or Overloaded."""
+    """The `sent_ms` of a command that `finds_anchor`: the present log time. Raises Unavailable or Overloaded."""
     now_ms = router.recent_log_time_ms(group) or (await router.read(group, (), deadline)).log_time_ms
     check_in_time(router, deadline)
     return max(1, now_ms)
 
 
 async def first_anchor_ms(
-    router: Router, group: int, request_id: bytes, given_ms: int, owner: bytes | None, deadline: float
+    router: Router, group: int, request_id: bytes, given: int, owner: bytes | None, deadline: float
 ) -> int:
-    """The anchor of a request whose own, `given_ms`, is lacking. Raises as `first_attempts_ms` and `anchor_to_use`."""
+    """The anchor of a request whose own, `given`, is lacking. Raises as `first_attempts_ms` and `anchor_to_use`."""
     (first_ms,) = await first_attempts_ms(router, group, [request_id], owner, deadline)
-    return anchor_to_use(given_ms, first_ms)
+    return anchor_to_use(given, first_ms)
 
 
-def anchor_to_use(given_ms: int, first_ms: int) -> int:
-    """The anchor of a request that has brought `given_ms`, and whose note has `first_ms`.
+def anchor_to_use(given: int, first_ms: int) -> int:
+    """The anchor of a request that has brought `given`, and whose note has `first_ms`.
 
     Raises InvalidRequest, with the anchor, for a client that asks for it so that it can resolve a lost attempt.
     """
-    if given_ms == ANCHOR_WANTED:
+    if given == ANCHOR_WANTED:
         message = "nothing was applied: send the request again with the anchor of this error"
         raise error_for(Reason.REQUEST_EXPIRED, message, {"anchor": str(first_ms)})
-    if given_ms in PROVISIONAL_ANCHORS:
-        earliest_ms = max(EXPIRED_ANCHOR, given_ms - PROVISIONAL_ANCHORS.start - EARLIER_ATTEMPTS_MS_MAX)
+    if given in PROVISIONAL_ANCHORS:
+        sent_ms = given - PROVISIONAL_ANCHORS.start
+        earliest_ms = max(EXPIRED_ANCHOR, sent_ms - EARLIER_ATTEMPTS_MS_MAX)
         if earliest_ms < first_ms - DEDUPE_WINDOW_MS:  # the note is new, and an earlier one may have expired
             return EXPIRED_ANCHOR
     return first_ms

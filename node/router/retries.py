@@ -188,7 +188,7 @@ class Attempts:
         problem = "this node is cut off from the others" if "cut_off" in error.details else "no outcome in time"
         message = f"{problem}: the mutation may or may not have been applied"
         key = next(iter(changed_keys(command.operations)), b"")
-        anchor = PROVISIONAL_ANCHORS.start + command.anchor_ms if command.finds_anchor else command.anchor_ms
+        anchor = PROVISIONAL_ANCHORS.start + command.sent_ms if command.finds_anchor else command.anchor_ms
         return in_doubt(message, command.request_id, anchor, key, cause=error)
 
 

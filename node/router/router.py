@@ -19,6 +19,7 @@ from typing import Any, TypeAlias, TypeVar
 import msgspec
 
 from ...api._internal.proximity import Proximity
+from ...api._internal.wire.commands import NO_ANCHOR
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, Reply, Request
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent
@@ -417,8 +418,8 @@ class Router:
 
     def _proposal(self, group: int, command: Command, deadline: float) -> Proposal:
         """Choose the first target. A command without an anchor gets the estimated log time of the group."""
-        leader, has_gateway_anchor = self.pick_target(group), not command.anchor_ms
-        if has_gateway_anchor:  # never 0, which would mean that the command has no anchor
+        leader, has_gateway_anchor = self.pick_target(group), command.anchor_ms == NO_ANCHOR
+        if has_gateway_anchor:  # never 0, which is NO_ANCHOR
             command.anchor_ms = max(1, self.estimated_log_time_ms(group))
         return Proposal(group, command, deadline, has_gateway_anchor, leader)
 
@@ -472,7 +473,7 @@ class Router:
         if self.clock.now() >= proposal.deadline:  # the note that another gateway's attempt has left may have expired
             return False
         # An earlier time still finds the note of every attempt that has been sent.
-        return log_time_ms < command.anchor_ms or not attempts.is_outcome_unknown
+        return log_time_ms < command.sent_ms or not attempts.is_outcome_unknown
 
     def is_hopeless(self, group: int) -> bool:
         """Whether no further attempt can succeed from here, because this node is isolated and not the leader.

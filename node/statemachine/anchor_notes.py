@@ -5,6 +5,20 @@ log time of the first attempt, which that attempt stores as a *note*: an outcome
 A note needs an anchor itself, so log time is divided into *periods* as long as the window. The first attempt leaves its
 note at the start of the next period, where the attempts of both periods find it.
 
+For example, with periods of 300 s, these attempts all have the same id:
+
+    log time    looks under    finds                       anchor    stores
+    290 s       0 s, 300 s     nothing                     290 s     the outcome, and the note "290 s" under 300 s
+    310 s       300 s, 600 s   the note                    290 s     nothing: it returns the first outcome
+    595 s       300 s, 600 s   the note, now 305 s old     595 s     a new outcome, and the note "595 s" under 600 s
+
+The last attempt comes after the window of the first, so it counts as a new request. In code:
+
+>>> list(note_places_ms(290_000, 290_000)), list(note_places_ms(310_000, 310_000))
+([0, 300000], [300000, 600000])
+>>> [names_first_attempt(noted_ms=290_000, place_ms=300_000, sent_ms=each) for each in (310_000, 595_000)]
+[True, False]
+
 A command that `finds_anchor` reads and writes the notes while it is applied. For other commands the gateway does that
 beforehand (router/anchors.py). Both use the same rows, so the attempts of one request may take either way.
 See docs/internals/network.md.
@@ -30,8 +44,10 @@ def note_name(request_id: bytes) -> bytes:
 def note_places_ms(sent_ms: int, now_ms: int) -> range:
     """The anchors under which an attempt looks for a note, oldest first. A new note goes to the last one.
 
-    >>> list(note_places_ms(310_000, 310_000)), list(note_places_ms(290_000, 310_000))
-    ([300000, 600000], [0, 300000, 600000])
+    There are three if a period has ended since the attempt was sent:
+
+    >>> list(note_places_ms(290_000, 310_000))
+    [0, 300000, 600000]
     """
     return range(sent_ms - sent_ms % DEDUPE_WINDOW_MS, now_ms + DEDUPE_WINDOW_MS + 1, DEDUPE_WINDOW_MS)
 
@@ -56,10 +72,10 @@ def with_first_anchor(
 ) -> tuple[ParsedCommand, bytes | None]:
     """Return a command that `finds_anchor` with the anchor of its request, and the key of the note that it lacks.
 
-    Its own anchor is the log time at which its gateway sent it. This changes nothing: the caller stores the note
-    together with the outcome, by `record_note`. Raises NotApplied and Damaged.
+    This changes nothing: the caller stores the note together with the outcome, by `record_note`. Raises NotApplied and
+    Damaged.
     """
-    sent_ms = min(command.anchor_ms, now_ms)
+    sent_ms = min(command.sent_ms, now_ms)
     if now_ms - sent_ms > UNDER_WAY_MS_MAX:
         raise NotApplied(Verdict.EXPIRED)
     name, free_key = note_name(command.request_id), None

@@ -25,6 +25,7 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 from xxhash import xxh3_64_digest
 
+from ...api._internal.wire.commands import NO_ANCHOR
 from ...api.limits import TTL_MS_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, TransactionStep
 from .backup_commands import BACKUP_COMMAND, parse_backup_command
@@ -279,12 +280,13 @@ class Command(msgspec.Struct):
     nodes make for themselves. `has_patches` must be set if an operation is of PATCH_KINDS, and needs an owner.
     `step` makes it a step of a transaction over partitions.
 
-    `finds_anchor`: replicas use the anchor of the request's first attempt (anchor_notes.py), and `anchor_ms` only says
-    when the command was sent. It needs an owner and FINDS_ANCHOR_LEVEL, and is neither a step nor a resolution.
+    `finds_anchor`: replicas use the anchor of the request's first attempt (anchor_notes.py), and the command has
+    `sent_ms` in place of an anchor. It needs an owner and FINDS_ANCHOR_LEVEL, and is neither a step nor a resolution.
+    router/anchors.py lists all meanings of `anchor_ms`.
     """
 
     request_id: bytes
-    anchor_ms: int = 0
+    anchor_ms: int = NO_ANCHOR
     operations: bytes = b""
     operation_count: int = 0
     is_resolve: bool = False
@@ -292,6 +294,18 @@ class Command(msgspec.Struct):
     has_patches: bool = False
     step: TransactionStep | None = None
     finds_anchor: bool = False
+
+    @property
+    def sent_ms(self) -> int:
+        """The log time at which the gateway sent a command that `finds_anchor`."""
+        assert self.finds_anchor
+        return self.anchor_ms
+
+    def leave_anchor_to_replicas(self, sent_ms: int) -> None:
+        self.anchor_ms, self.finds_anchor = sent_ms, True
+
+    def use_anchor(self, anchor_ms: int) -> None:
+        self.anchor_ms, self.finds_anchor = anchor_ms, False
 
     def encode(self) -> bytes:
         if self.owner is None:
@@ -333,6 +347,12 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     logged: bytes = b""
     step_kind: str = ""
     is_outcome_sweep: bool = False
+
+    @property
+    def sent_ms(self) -> int:
+        """The log time at which the gateway sent a command that `finds_anchor`."""
+        assert self.finds_anchor
+        return self.anchor_ms
 
     @property
     def operation_count(self) -> int:

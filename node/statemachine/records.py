@@ -262,7 +262,7 @@ class RecordStateMachine:
 
     # The four stages of a command
 
-    def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
+    def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:  # noqa: C901 - one call less
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
         # A write is none of these four kinds. They can be repeated without harm, so they need no lookup.
         if command.index_command is not None:
@@ -276,8 +276,12 @@ class RecordStateMachine:
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer  # only a new "prepare" or "decide" has no answer yet, and goes on like a write
 
-        if command.finds_anchor:  # its caller chose only the request id: look up the anchor, then come back here
-            return self._apply_at_first_anchor(command, staged)
+        missing_note = None
+        if command.finds_anchor:  # its caller chose only the request id, so the first attempt has set the anchor
+            try:
+                command, missing_note = with_first_anchor(self.dedupe, command, self.state.log_time_ms, staged)
+            except NotApplied as reason:
+                return encode_outcome(reason.verdict, self.state.log_time_ms)
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
         if known is not None and not must_run_anyway(command, known):  # a retry
@@ -295,6 +299,8 @@ class RecordStateMachine:
             # A large outcome of a read-only command is stored without the rows that it has read. A retry reads again.
             kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)
             self.dedupe.record(key, kept, command.owner, staged)
+            if missing_note is not None:  # this is the first attempt
+                record_note(self.dedupe, missing_note, command.owner, self.state.log_time_ms, staged)
         return outcome
 
     def _check_and_execute(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
@@ -580,20 +586,6 @@ class RecordStateMachine:
             # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
             self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
         return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
-
-    def _apply_at_first_anchor(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:
-        """Apply a command under the anchor of its request's first attempt (anchor_notes.py). None after a pause."""
-        state = self.state
-        try:
-            anchored, note_key = with_first_anchor(self.dedupe, command, state.log_time_ms, staged)
-        except NotApplied as reason:
-            return encode_outcome(reason.verdict, state.log_time_ms)
-        records_before = state.dedupe_records
-        outcome = self._apply_once(anchored, staged)
-        has_stored_outcome = state.dedupe_records > records_before
-        if note_key is not None and has_stored_outcome:
-            record_note(self.dedupe, note_key, command.owner, state.log_time_ms, staged)
-        return outcome
 
     def _has_outcome(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
         """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""

@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from ...api._internal.wire.commands import NO_ANCHOR
 from ...api.errors import Reason, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
 from ...ring.feature_levels import CHECKED_GRANTS_LEVEL
@@ -87,7 +88,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
     command = msgspec.structs.replace(plan.command, step=step)
     if plan.is_read_only:  # so that a retry reads again, and no rows need to be kept for it
         command.request_id = parts.attempt + b"/"
-        command.anchor_ms = 0
+        command.anchor_ms = NO_ANCHOR
     return command
 
 

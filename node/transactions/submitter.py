@@ -63,10 +63,10 @@ class Submitter:
         proposal, command = needed.proposal, needed.proposal.command
         try:
             if command.finds_anchor:  # the steps of a transaction need the real anchor
-                (command.anchor_ms,) = await first_attempts_ms(
+                (first_ms,) = await first_attempts_ms(
                     self.router, proposal.group, [command.request_id], command.owner, proposal.deadline
                 )
-                command.finds_anchor = False
+                command.use_anchor(first_ms)
             return await self._claiming_writes.run_with_claims(needed)
         except InDoubt:
             raise

@@ -19,6 +19,9 @@ cluster can instead record the time of the first attempt, and use that (node/rou
 """
 DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 
+NO_ANCHOR = 0
+"""The caller has given no anchor. A log time of 0 is therefore sent as 1."""
+
 ANCHOR_WANTED = 2**62
 """A special anchor that asks for the anchor of the request id's first attempt. No leader would apply it."""
 
