@@ -2,16 +2,21 @@
 
 A mutation uses its own request id, or else the `shared_id`: the batch's id, or a random one if it has none. Mutations
 with the same id and partition form a command, whose id `command_id` derives: `id`, then `id/1` once that is full.
-Commands run concurrently, unless they share a key or are `_linked`. *Work* is a CPU estimate, in parsed bytes (P8).
+The commands of all partitions run together, so that they share messages and the claims of unique values. There are two
+exceptions. If two commands change the same key, those of their partition run in order. And if the caller has chosen the
+batch's id, `id/1` and the later ones are *followers*, which wait for the verdict of `id` (see `_linked`).
+
+*Work* is a CPU estimate, in parsed bytes (P8).
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
-from itertools import starmap
+from functools import partial
 from typing import TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
@@ -24,14 +29,24 @@ from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
-from ..router.anchors import anchor_to_use, can_find_anchor, first_attempts_ms, lacks_anchor, sending_time_ms
-from ..router.ordered_commands import run_in_order
+from ..router.anchors import (
+    anchor_to_use,
+    can_find_anchor,
+    first_attempts_in_slices,
+    first_attempts_ms,
+    lacks_anchor,
+    sending_time_ms,
+)
+from ..router.disk_trials import disk_refusals
+from ..router.ordered_commands import held_back, holds_back, run_in_order
 from ..router.outcomes import applied_outcome
 from ..router.records import get_response, header_of, is_stale, stale_header_of
 from ..router.response_memory import ResponseMemory, ResponseReservation
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
+from ..runtime.waves import run_in_waves
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
+from ..statemachine.encoding import Verdict
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
 from ..transactions.mutations import (
@@ -43,7 +58,7 @@ from ..transactions.mutations import (
     previous_not_allowed,
     record_not_allowed,
 )
-from ..transactions.submitter import Submitter
+from ..transactions.submitter import Outcomes, Submitter
 
 OPERATION_WORK = 256
 """The work of passing on one light operation. A batch that exceeds a time slice yields before it begins."""
@@ -67,11 +82,13 @@ KeysAt: TypeAlias = list[tuple[int, bytes]]
 class BatchCommand(msgspec.Struct):
     """Mutations of a batch that form one command, and the positions of their operations in the batch.
 
-    If a command is full, the next mutations go into another one. `mutations_counted` counts the mutations of this
-    command and of those before it with the same request_id, including mutations that were rejected.
+    If a command is full, the next mutations go into another one, whose `request_id` derives from the same `given_id`.
+    `mutations_counted` counts the mutations of this command and of those before it with that id, including mutations
+    that were rejected.
     """
 
     partition: int
+    given_id: bytes
     request_id: bytes
     anchor: int
     mutations_counted: int
@@ -82,6 +99,12 @@ class BatchCommand(msgspec.Struct):
     mutations: list[Mutation] = msgspec.field(default_factory=list)
     has_patches: bool = False
     finds_anchor: bool = False
+    followers: Sequence["BatchCommand"] = ()
+
+    @property
+    def lacks_anchor(self) -> bool:
+        """Whether the caller has given it an id, but no anchor, so that it needs that of its first attempt."""
+        return self.has_callers_id and lacks_anchor(self.anchor)
 
     def command(self) -> Command:
         operations = b"".join(self.operations)
@@ -94,6 +117,14 @@ class BatchCommand(msgspec.Struct):
             has_patches=self.has_patches,
             finds_anchor=self.finds_anchor,
         )
+
+
+class PartitionWrites(msgspec.Struct):
+    """The commands of one partition that are still to run. It `is_ordered` if two of them change the same key."""
+
+    group: int
+    commands: list[BatchCommand]
+    is_ordered: bool
 
 
 def have_common_key(commands: Sequence[BatchCommand]) -> bool:
@@ -152,27 +183,19 @@ class BatchInProgress:
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
-        unanchored: dict[int, list[BatchCommand]] = {}  # with an id from the caller, but no anchor
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
-                if each.has_callers_id and lacks_anchor(each.anchor):
-                    unanchored.setdefault(each.partition, []).append(each)
-        anchoring = [(lacking, by_partition.pop(partition)) for partition, lacking in unanchored.items()]
-        independent: list[BatchCommand] = []
-        ordered: list[list[BatchCommand]] = []
-        for commands in by_partition.values():
-            if len(commands) > 1 and self._need_order(commands):
-                ordered.append(commands)
-            else:
-                independent += commands
+        partitions = [
+            PartitionWrites(group_of_partition(partition), commands, len(commands) > 1 and have_common_key(commands))
+            for partition, commands in by_partition.items()
+        ]
         async with memory.enter() if self._reads else nullcontext() as self._reservation:
             if len(self._reads) > READS_PER_WAVE:
                 reads = [self._read_in_waves()]
             else:
                 reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
-            writes = [*starmap(self._anchor_and_run, anchoring), *map(self._run_in_order, ordered)]
-            await asyncio.gather(*reads, *writes, self._run_independent(independent))
+            await asyncio.gather(*reads, self._write(partitions))
         return response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
@@ -240,7 +263,7 @@ class BatchInProgress:
         if command is None or counted % MUTATIONS_PER_COMMAND_MAX == 0:
             has_callers_id = self._has_callers_id or bool(request.request_id)
             command = self._open[key] = BatchCommand(
-                partition, command_id(key[1], counted), request.anchor, counted, self._owner, has_callers_id
+                partition, key[1], command_id(key[1], counted), request.anchor, counted, self._owner, has_callers_id
             )
             self._commands.append(command)
         command.mutations_counted += 1
@@ -321,49 +344,112 @@ class BatchInProgress:
         self._is_full |= len(fitting) < len(rows)
         return fitting
 
-    async def _anchor_and_run(self, unanchored: Sequence[BatchCommand], commands: Sequence[BatchCommand]) -> None:
-        """Run the commands of one partition. The caller has given those in `unanchored` an id, but no anchor."""
-        group = group_of_partition(commands[0].partition)
-        if len(commands) == 1 and can_find_anchor(commands[0].anchor, self._owner, self._topology().feature_level):
-            await self._run_finding_anchor(group, commands[0])
+    async def _write(self, partitions: list[PartitionWrites]) -> None:
+        """Give the commands the anchors that they lack, and run them."""
+        if any(map(self._must_ask_for_anchors, partitions)):
+            await run_in_waves(
+                map(self._with_anchors, partitions), self._run_anchored, self._router.clock, self._deadline
+            )
             return
-        anchors: list[int] = []
+        anchored = [each for writes in partitions for each in await self._with_anchors(writes)]  # nothing waits
+        await self._run_anchored(anchored)
+
+    def _must_ask_for_anchors(self, writes: PartitionWrites) -> bool:
+        """Whether `_with_anchors` has to wait for the partition's leader."""
+        if not any(each.lacks_anchor for each in writes.commands):
+            return False
+        return not (self._can_find_anchors(writes) and self._router.recent_log_time_ms(writes.group))
+
+    def _can_find_anchors(self, writes: PartitionWrites) -> bool:
+        """Whether the replicas can find the lacking anchors.
+
+        Ordered commands name each other by their real ones. And commands whose ids derive from one id must get their
+        notes together, because the Python client repeats all of them with the anchor of the first.
+        """
+        if writes.is_ordered or any(each.request_id != each.given_id for each in writes.commands):
+            return False
+        level = self._topology().feature_level
+        return all(can_find_anchor(each.anchor, self._owner, level) for each in writes.commands if each.lacks_anchor)
+
+    async def _with_anchors(self, writes: PartitionWrites) -> list[PartitionWrites]:
+        """Prepare the commands of a partition that lack anchors. Returns the partition, unless all have ended."""
+        lacking = [each for each in writes.commands if each.lacks_anchor]
         try:
-            count = per_slice(OPERATION_WORK)
-            for start in range(0, len(unanchored), count):
-                if self._is_large:
-                    await next_slice()
-                ids = [each.request_id for each in unanchored[start : start + count]]
-                anchors += await first_attempts_ms(self._router, group, ids, self._owner, self._deadline)
+            if lacking and self._can_find_anchors(writes):
+                sent_ms = await sending_time_ms(self._router, writes.group, self._deadline)
+                for command in lacking:
+                    command.anchor, command.finds_anchor = sent_ms, True
+            elif lacking:
+                if self._router.proposals.is_any_disk_full:
+                    await self._leave_out_refused(writes)
+                await self._learn_anchors(writes)
         except RingholdError as error:
-            self._fail((position for each in commands for position in each.positions), error)
-            return
-        if self._is_large:
+            self._fail((position for each in writes.commands for position in each.positions), error)
+            return []
+        return [writes] if writes.commands else []
+
+    async def _leave_out_refused(self, writes: PartitionWrites) -> None:
+        """Fail the commands that a full disk would refuse, so that they store no notes.
+
+        Commands that get their notes together, or keep their order, fail here only if none of them can be applied.
+        """
+        related: dict[bytes, list[tuple[BatchCommand, RingholdError | None]]] = {}
+        for command, refusal in zip(writes.commands, await self._trials(writes.group, writes.commands), strict=True):
+            related.setdefault(b"" if writes.is_ordered else command.given_id, []).append((command, refusal))
+        failed = set()
+        for members in related.values():
+            refused = [(command, refusal) for command, refusal in members if refusal is not None]
+            is_first_refused = members[0][1] is not None
+            if len(refused) == len(members) or (writes.is_ordered and is_first_refused):
+                for command, refusal in members:
+                    self._fail(command.positions, refusal or refused[0][1])
+                    failed.add(command.positions[0])
+            elif refused:  # an admitted command earns the room for their notes, by a trial under each of their ids
+                admitted = next(command for command, refusal in members if refusal is None)
+                await self._trials(writes.group, [replace(admitted, request_id=each.request_id) for each, _ in refused])
+        writes.commands = [each for each in writes.commands if each.positions[0] not in failed]
+
+    async def _trials(self, group: int, commands: Sequence[BatchCommand]) -> list[RingholdError | None]:
+        refusals: list[RingholdError | None] = []
+        for portion in cut_by_work(commands):
             await next_slice()
+            refusals += await disk_refusals(self._router, [(group, each.command()) for each in portion], self._deadline)
+        return refusals
+
+    async def _learn_anchors(self, writes: PartitionWrites) -> None:
+        """Read or store the notes of the commands that lack anchors. Those that only ask for theirs end here."""
+        lacking = [each for each in writes.commands if each.lacks_anchor]
+        if not lacking:
+            return
+        learn = first_attempts_in_slices if self._is_large else first_attempts_ms
+        request_ids = [each.request_id for each in lacking]
+        firsts_ms = await learn(self._router, writes.group, request_ids, self._owner, self._deadline)
         answered = set()
-        for command, anchor in zip(unanchored, anchors, strict=True):
+        for command, first_ms in zip(lacking, firsts_ms, strict=True):
             try:
-                command.anchor = anchor_to_use(command.anchor, anchor)
+                command.anchor = anchor_to_use(command.anchor, first_ms)
             except InvalidRequest as error:
                 self._fail(command.positions, error)
                 answered.add(command.positions[0])
-        commands = [each for each in commands if each.positions[0] not in answered]
-        if self._need_order(commands):
-            await self._run_in_order(commands)
-        else:
-            await self._run_independent(commands)
+        writes.commands = [each for each in writes.commands if each.positions[0] not in answered]
 
-    async def _run_finding_anchor(self, group: int, command: BatchCommand) -> None:
-        """Run the only command of a partition. Several would need their real anchors to name their predecessors."""
-        if self._is_large:
-            await next_slice()
-        try:
-            command.anchor = await sending_time_ms(self._router, group, self._deadline)
-        except RingholdError as error:
-            self._fail(command.positions, error)
-            return
-        command.finds_anchor = True
-        await self._run_at_once([command])
+    async def _run_anchored(self, partitions: Sequence[PartitionWrites]) -> None:
+        independent: list[BatchCommand] = []
+        for writes in partitions:
+            if not writes.is_ordered:
+                independent += self._without_followers(writes.commands)
+        if ordered := [self._run_in_order(each.commands) for each in partitions if each.is_ordered]:
+            await asyncio.gather(*ordered, self._run_independent(independent))
+        else:
+            await self._run_independent(independent)
+
+    def _without_followers(self, commands: list[BatchCommand]) -> list[BatchCommand]:
+        """The commands of a partition that can begin. The first linked one takes the other linked ones as followers."""
+        if len(commands) == 1 or not (linked := self._linked(commands)):
+            return commands
+        first, *following = linked
+        commands[first].followers = [commands[position] for position in following]
+        return [each for position, each in enumerate(commands) if position not in following]
 
     def _linked(self, commands: Sequence[BatchCommand]) -> list[int]:
         """The positions of the commands whose ids derive from `_callers_id`; empty unless there are several.
@@ -372,15 +458,8 @@ class BatchInProgress:
         """
         if not self._callers_id:
             return []
-        positions = [
-            position
-            for position, each in enumerate(commands)
-            if each.request_id == command_id(self._callers_id, each.mutations_counted - 1)
-        ]
+        positions = [position for position, each in enumerate(commands) if each.given_id == self._callers_id]
         return positions if len(positions) > 1 else []
-
-    def _need_order(self, commands: Sequence[BatchCommand]) -> bool:
-        return bool(self._linked(commands)) or have_common_key(commands)
 
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         topology, group = self._topology(), group_of_partition(commands[0].partition)
@@ -405,14 +484,26 @@ class BatchInProgress:
     async def _run_at_once(self, commands: Sequence[BatchCommand]) -> None:
         topology = self._topology()
         proposed = [(group_of_partition(each.partition), each.command()) for each in commands]
-        outcomes = await self._submitter.submit_many(proposed, self._deadline)
-        filling = Slice() if self._is_large and commands else None
+        await self._submitter.submit_reporting(proposed, self._deadline, partial(self._conclude, commands, topology))
+
+    async def _conclude(self, commands: Sequence[BatchCommand], topology: Topology, outcomes: Outcomes) -> None:
+        """Fill in the results of the commands that have ended, and run their followers."""
+        filling = Slice() if self._is_large and outcomes else None
         if filling is not None:
             await filling.pause()
-        for command, outcome in zip(commands, outcomes, strict=True):
+        followers: list[BatchCommand] = []
+        for at, outcome in outcomes.items():
+            command = commands[at]
             self._fill(command, outcome, topology)
+            if command.followers and (shared := outcome_of_followers(outcome)) is not None:
+                for follower in command.followers:
+                    self._fill(follower, shared, topology)
+            else:
+                followers += command.followers
             if filling is not None and filling.spend(len(command.operations) * ITEM_WORK):
                 await filling.pause()
+        if followers:
+            await self._run_independent(followers)
 
     def _fill(self, command: BatchCommand, applied: Applied | RingholdError, topology: Topology) -> None:
         try:
@@ -434,6 +525,15 @@ class BatchInProgress:
         encoded = to_operation_error(error)
         for position in positions:
             self._results[position].error.CopyFrom(encoded)
+
+
+def outcome_of_followers(first: Applied | RingholdError) -> Applied | RingholdError | None:
+    """What the followers of a command get without running. None if they run."""
+    if isinstance(first, Applied):
+        return first if first.outcome[0] == Verdict.REUSED else None
+    if first.reason == Reason.DISK_FULL or not holds_back(first):  # it concerns only the first: they may be deletes
+        return None
+    return held_back(first)  # it is unknown whether another batch has used the id
 
 
 def cut_by_work(commands: Sequence[BatchCommand]) -> Sequence[Sequence[BatchCommand]]:

@@ -56,6 +56,7 @@ from ..replication.liveness import Liveness
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
 from ..router.anchors import can_find_anchor, first_anchor_ms, lacks_anchor, sending_time_ms
+from ..router.disk_trials import check_disks
 from ..router.outcomes import applied_outcome, check_answered, read_outcome
 from ..router.records import fill_record, get_response, header_of, is_stale, not_found, stale_header_of, unreadable
 from ..router.response_memory import ResponseMemory
@@ -227,6 +228,7 @@ class Gateway:
             sent_ms = await sending_time_ms(self.router, group_of_partition(partition), deadline)
             command.leave_anchor_to_replicas(sent_ms)
         else:
+            await check_disks(self.router, [(group_of_partition(partition), command)], deadline)
             await self._learn_anchor(command, partition, deadline)
 
     async def _learn_anchor(self, command: Command, partition: int, deadline: float) -> None:
@@ -333,12 +335,13 @@ class Gateway:
             applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             return applied_outcome(applied, changes=None), header_of(partition, topology, applied.log_time_ms)
 
-        if needs_anchor:
-            await self._learn_anchor(command, partition, deadline)
         if other_key is not None and topology.feature_level < TRANSACTIONS_LEVEL:
             raise cross_partition(keys[0], other_key, topology.partitions)
         make_plan = plan_transaction if validation is None else plan_across_shards
         plan = make_plan(command, keys, lists, topology.partitions)
+        if needs_anchor:
+            await check_disks(self.router, plan.commands_for_trial(), deadline)
+            await self._learn_anchor(plan.command, partition, deadline)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline, validation)
         return outcome, header_of(partition, topology, log_time_ms)
 

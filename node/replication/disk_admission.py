@@ -4,17 +4,23 @@ A command that stores no record still needs space: it is logged, and its outcome
 bound, requests that only read or delete would use up the reserve and stop the node. So while a disk is full, a command
 that adds data is refused, and the nodes' own upkeep or a command that frees what it stores passes. The others share a
 budget that follows from the free space. See docs/internals/consensus.md.
+
+The notes that give a request its anchor are judged by that request, which the gateway sends ahead of them as a *trial*
+(router/disk_trials.py).
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
+from ...api._internal.wire.commands import ANCHOR_WANTED
 from ...api.errors import Overloaded, Reason
 from ...api.limits import KIB
 from ..raft.replica import Replica
 from ..raft.support import DiskRoom, Support
+from ..statemachine.anchor_notes import note_name
 from ..statemachine.branches import NAMED_BYTES_MAX, READ_BYTES_MAX
 from ..statemachine.dedupe import READ_ONLY_KEPT_BYTES_MAX, may_drop_rows
 from ..statemachine.encoding import split_expiry
@@ -57,6 +63,10 @@ SPENDING_S = 1.0
 engine needs up to twice the size of what it stores, and the leaders of several nodes write to the same disk.
 """
 
+EXPECTED_NOTES_S = 10.0
+EXPECTED_NOTES_MAX = 20_000
+"""For how long, and for how many requests, notes pass after a trial that frees space. Other notes use the budget."""
+
 
 class Footprint(NamedTuple):
     """The bytes that a command which stores no record is expected to store and to free.
@@ -78,6 +88,8 @@ class DiskAdmission:
         self._transfers = transfers
         self._spent_bytes = 0
         self._spent_until = -inf
+        self._expected_notes: OrderedDict[tuple[int, bytes], float] = OrderedDict()
+        """Until when a note passes, by its group and name. The oldest comes first."""
 
     def check(self, replica: Replica[Any], encoded: bytes, now: float) -> None:
         """Check that the disks have room for a command. Raises Overloaded (DISK_FULL) and Damaged."""
@@ -98,13 +110,15 @@ class DiskAdmission:
         command = parse_command(encoded)
         if grows_data(command):
             raise disk_full_error(f"{cause}. Reads and deletes still work", is_temporary=is_moving)
-        if is_upkeep(command):
+        if is_upkeep(command) or self._is_expected_note(replica.group, command, now):
             return
         footprint = footprint_of(command, len(encoded), replica.group, self._engine)
         if footprint.values - footprint.freed > VALUE_BYTES_MAX:
             advice = "the transaction would store the values that it compares or reads: compare versions, or use a Get"
             raise disk_full_error(f"{cause}, and {advice}", is_temporary=is_moving)
         if footprint.freed >= footprint.stored and command.step is None:  # a part may be aborted, and free nothing
+            if is_trial(command):
+                self._expect_notes(replica.group, command, now)
             return
 
         rooms = [support.room_of(node) for node in needed] + ([support.disk_room] if support.is_disk_full else [])
@@ -113,11 +127,30 @@ class DiskAdmission:
         if wanted_bytes > allowed_bytes:
             advice = "the space that is left is kept for deleting records. Gets, scans and queries still work"
             raise disk_full_error(f"{cause}, and {advice}", is_temporary=is_moving)
+        if not is_trial(command):
+            self._spend(wanted_bytes, allowed_bytes, cause, now)
+
+    def _spend(self, wanted_bytes: int, allowed_bytes: float, cause: str, now: float) -> None:
         if now >= self._spent_until:
             self._spent_bytes, self._spent_until = 0, now + SPENDING_S
         if self._spent_bytes + wanted_bytes > allowed_bytes:
             raise disk_full_error(f"{cause}, so requests that free no space are slowed down", is_temporary=True)
         self._spent_bytes += wanted_bytes
+
+    def _expect_notes(self, group: int, trial: ParsedCommand, now: float) -> None:
+        note = group, note_name(trial.request_id)
+        self._expected_notes[note] = now + EXPECTED_NOTES_S
+        self._expected_notes.move_to_end(note)
+        if len(self._expected_notes) > EXPECTED_NOTES_MAX:
+            self._expected_notes.popitem(last=False)
+
+    def _is_expected_note(self, group: int, command: ParsedCommand, now: float) -> bool:
+        return command.is_resolve and now < self._expected_notes.get((group, command.request_id), -inf)
+
+
+def is_trial(command: ParsedCommand) -> bool:
+    """Whether the gateway only asks if the disks would take the command. It is never logged."""
+    return command.anchor_ms == ANCHOR_WANTED
 
 
 def room_for(command: ParsedCommand, room: DiskRoom) -> int:

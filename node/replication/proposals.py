@@ -129,6 +129,11 @@ class Proposals:
             propose=self._propose_for_client,
         )
 
+    @property
+    def is_any_disk_full(self) -> bool:
+        """Whether the disk of this node is full, or that of another node by its last heartbeat."""
+        return self._support.is_disk_full or bool(self._support.full_disks)
+
     # The path of a client's command
 
     def propose_request(
@@ -263,6 +268,7 @@ class Proposals:
             return repeated
 
         # 2. Admit it, if the disks and the engine can take it, and a retry would still find its outcome (P3).
+        #    The disks come before the anchor, because a gateway's trials rely on that (router/disk_trials.py).
         stored_bytes = stored_bytes or len(command)
         if group != SYSTEM_GROUP:
             self._check_disk_space(replica, command, stored_bytes)

@@ -19,9 +19,11 @@ Only `anchor_ms` and `sent_ms` get into a log. The other three are *lacking* anc
 
 from collections.abc import Sequence
 
+from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, NO_ANCHOR, PROVISIONAL_ANCHORS
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.feature_levels import FINDS_ANCHOR_LEVEL
+from ..runtime.event_loop import next_slice
 from ..statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 from ..statemachine.operations import Command
@@ -34,6 +36,9 @@ time. Beyond it, the caller has only the guarantee of a request without an ancho
 """
 
 EXPIRED_ANCHOR = 1
+
+NOTE_WORK = 256
+"""The work of proposing the notes of one request."""
 
 
 def lacks_anchor(given: int) -> bool:
@@ -100,6 +105,19 @@ async def first_attempts_ms(
             check_in_time(router, deadline)
             pairs = zip(noted_ms[::2], noted_ms[1::2], strict=True)
             return [max(1, _first_attempt_ms(pair, places_ms, now_ms)) for pair in pairs]
+
+
+async def first_attempts_in_slices(
+    router: Router, group: int, request_ids: Sequence[bytes], owner: bytes | None, deadline: float
+) -> list[int]:
+    """Like `first_attempts_ms`, for a request with so many commands that their notes would block the node (P8)."""
+    firsts_ms: list[int] = []
+    count = per_slice(NOTE_WORK)
+    for start in range(0, len(request_ids), count):
+        await next_slice()
+        firsts_ms += await first_attempts_ms(router, group, request_ids[start : start + count], owner, deadline)
+    await next_slice()
+    return firsts_ms
 
 
 def _first_attempt_ms(noted_ms: Sequence[int], places_ms: Sequence[int], now_ms: int) -> int:

@@ -11,7 +11,7 @@ A command of one partition also gets a plan if it must claim values of a unique 
 lock the claims. See docs/internals/transactions.md.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
@@ -19,6 +19,7 @@ from typing import NamedTuple
 import msgspec
 from xxhash import xxh3_64_digest
 
+from ...api._internal.wire.commands import NO_ANCHOR
 from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, PartName, Report, TransactionStep, UniqueEntry
 from ...ring.hashing import partition_of
 from ...ring.topology import group_of_partition
@@ -36,6 +37,7 @@ from ..statemachine.operations import (
     Operation,
     compares_ranges,
     encode_transaction,
+    is_read_only,
     is_transaction,
     key_of,
     parse_operations,
@@ -132,6 +134,18 @@ class CommitPlan:
     @property
     def has_otherwise(self) -> bool:
         return any(each.positions.otherwise for each in self.operations_by_group.values())
+
+    def commands_for_trial(self) -> Iterator[tuple[int, Command]]:
+        """The operations of each partition as a command, to ask whether a full disk would refuse them.
+
+        They lack the request's id, so that they earn its notes no room: a part may be aborted, and free nothing.
+        """
+        for group, each in self.operations_by_group.items():
+            if not self.is_read_only and is_read_only(parse_operations(each.encoded)):
+                continue  # by itself it would count as a read, which gets less of the disk than a part of a write
+            command = Command(b"", NO_ANCHOR, each.encoded, each.operation_count, owner=self.command.owner)
+            command.has_patches = each.has_patches
+            yield group, command
 
     def learn_conflict(self) -> None:
         """Take note that another transaction has one of the keys, or wants it. Later attempts usually wait for it."""

@@ -5,14 +5,25 @@ Only a partition knows that a command would give a record a new entry in a uniqu
 """
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from itertools import starmap
+from typing import TypeAlias
 
+from ...api._internal.slicing import per_slice
 from ...api.errors import InDoubt, RingholdError, in_doubt
 from ..replication.pending import Applied
-from ..router.anchors import first_attempts_ms
-from ..router.router import ClaimsNeeded, FailedAttempt, Router
+from ..router.anchors import NOTE_WORK, first_attempts_in_slices, first_attempts_ms
+from ..router.router import ClaimsNeeded, FailedAttempt, Proposal, Router
+from ..runtime.waves import run_in_waves
 from ..statemachine.operations import Command
 from .claiming_writes import ClaimingWrites
+
+Outcomes: TypeAlias = Mapping[int, Applied | RingholdError]
+"""The result or the error of some commands, by their positions."""
+
+Report: TypeAlias = Callable[[Outcomes], Awaitable[None]]
+
+LearnAnchors: TypeAlias = Callable[[Router, int, Sequence[bytes], bytes | None, float], Awaitable[list[int]]]
 
 
 class Submitter:
@@ -32,23 +43,67 @@ class Submitter:
         self, commands: Iterable[tuple[int, Command]], deadline: float
     ) -> list[Applied | RingholdError]:
         """Like `Router.propose_many`, except that a command takes its claims while others are still retried."""
-        firsts = await self.router.attempt_many(commands, deadline)
-        failed = {at: each for at, each in enumerate(firsts) if isinstance(each, FailedAttempt)}
         outcomes: dict[int, Applied | RingholdError] = {}
-        if failed:
-            # These verdicts are of first attempts, so no earlier one is in doubt.
-            needed = {
-                at: each.failure
-                for at, each in failed.items()
-                if isinstance(each.failure, ClaimsNeeded) and not each.proposal.command.finds_anchor
-            }
-            others = {at: each for at, each in failed.items() if at not in needed}
-            claimed, retried = await asyncio.gather(
-                self._claiming_writes.run_many_with_claims([*needed.values()], deadline),
-                asyncio.gather(*map(self._complete, others.values())),
-            )
-            outcomes.update(zip([*needed, *others], [*claimed, *retried], strict=True))
-        return [outcomes[at] if isinstance(each, FailedAttempt) else each for at, each in enumerate(firsts)]
+
+        async def collect(ended: Outcomes) -> None:
+            outcomes.update(ended)
+
+        await self.submit_reporting(commands, deadline, collect)
+        return [outcomes[at] for at in range(len(outcomes))]
+
+    async def submit_reporting(self, commands: Iterable[tuple[int, Command]], deadline: float, report: Report) -> None:
+        """Run the commands of one user concurrently, and `report` their outcomes without waiting for slower ones.
+
+        Commands that end together are reported together, and each command once.
+        """
+        firsts = dict(enumerate(await self.router.attempt_many(commands, deadline)))
+        applied = {at: each for at, each in firsts.items() if not isinstance(each, FailedAttempt)}
+        if len(applied) == len(firsts):  # the usual case
+            await report(applied)
+            return
+
+        async def retry(at: int, first: FailedAttempt) -> None:
+            await report({at: await self._complete(first)})
+
+        failed = {at: each for at, each in firsts.items() if isinstance(each, FailedAttempt)}
+        # These verdicts are of first attempts, so no earlier one is in doubt.
+        needed = {at: each.failure for at, each in failed.items() if isinstance(each.failure, ClaimsNeeded)}
+        retries = [retry(at, each) for at, each in failed.items() if at not in needed]
+        await asyncio.gather(report(applied), self._claim_together(needed, deadline, report), *retries)
+
+    async def _claim_together(self, needed: Mapping[int, ClaimsNeeded], deadline: float, report: Report) -> None:
+        """Run commands so that they can share their claims. Those without their real anchor first learn it."""
+        learn = first_attempts_in_slices if len(needed) > per_slice(NOTE_WORK) else first_attempts_ms
+
+        async def with_anchors(group: int, positions: list[int]) -> list[int]:
+            try:
+                await self._learn_anchors(group, [needed[at].proposal for at in positions], learn)
+            except RingholdError as error:
+                await report(dict.fromkeys(positions, error))
+                return []
+            return positions
+
+        async def claim(positions: list[int]) -> None:
+            positions.sort()  # if two commands want the same value, the earlier one shares the attempt
+            outcomes = await self._claiming_writes.run_many_with_claims([needed[at] for at in positions], deadline)
+            await report(dict(zip(positions, outcomes, strict=True)))
+
+        if not any(each.proposal.command.finds_anchor for each in needed.values()):
+            await claim(list(needed))
+            return
+        by_group: dict[int, list[int]] = {}
+        for at, each in needed.items():
+            by_group.setdefault(each.proposal.group, []).append(at)
+        await run_in_waves(starmap(with_anchors, by_group.items()), claim, self.router.clock, deadline)
+
+    async def _learn_anchors(self, group: int, proposals: Sequence[Proposal], learn: LearnAnchors) -> None:
+        """Give each command that `finds_anchor` its real anchor, which the steps of a transaction need."""
+        commands = [each.command for each in proposals if each.command.finds_anchor]
+        if commands:
+            request_ids = [each.request_id for each in commands]
+            firsts_ms = await learn(self.router, group, request_ids, commands[0].owner, proposals[0].deadline)
+            for command, first_ms in zip(commands, firsts_ms, strict=True):
+                command.use_anchor(first_ms)
 
     async def _complete(self, failed: FailedAttempt) -> Applied | RingholdError:
         outcome = await self.router.retry(failed)
@@ -60,13 +115,8 @@ class Submitter:
             return error
 
     async def _run_with_claims(self, needed: ClaimsNeeded) -> Applied:
-        proposal, command = needed.proposal, needed.proposal.command
         try:
-            if command.finds_anchor:  # the steps of a transaction need the real anchor
-                (first_ms,) = await first_attempts_ms(
-                    self.router, proposal.group, [command.request_id], command.owner, proposal.deadline
-                )
-                command.use_anchor(first_ms)
+            await self._learn_anchors(needed.proposal.group, [needed.proposal], first_attempts_ms)
             return await self._claiming_writes.run_with_claims(needed)
         except InDoubt:
             raise

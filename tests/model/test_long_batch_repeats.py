@@ -11,7 +11,7 @@ from simulation.world.loop import holds_within
 from support.virtual_time import virtual_time
 
 from ringhold import Get, Patch, RingholdError
-from ringhold.node.router import ordered_commands
+from ringhold.node.gateway import batches
 
 pytestmark = pytest.mark.long
 
@@ -62,15 +62,15 @@ async def test_repeats_keep_the_outcomes_that_a_unique_index_gave():
 
 def crash_at_second_command(leader, monkeypatch):
     """The first command of the chunk is applied by then."""
-    attempt_in_order = ordered_commands.attempt_in_order
+    outcome_of_followers = batches.outcome_of_followers
 
-    def attempt(*arguments):
+    def before_followers(first):
         if leader.is_up:
             leader.process.on_countdown = partial(leader.crash, 1.0, silently=False)
             leader.process.countdown = 1
-        return attempt_in_order(*arguments)
+        return outcome_of_followers(first)
 
-    monkeypatch.setattr(ordered_commands, "attempt_in_order", attempt)
+    monkeypatch.setattr(batches, "outcome_of_followers", before_followers)
 
 
 @pytest.mark.ci_variants("first-leader-True")

@@ -19,6 +19,7 @@ from xxhash import xxh3_128_digest
 
 from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ....api._internal.wire.commands import NO_ANCHOR
 from ....api._internal.wire.hash_tags import home_key_of
 from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
 from ....api.limits import KIB, MIB, Limits
@@ -30,6 +31,7 @@ from ....ring.topology import Topology
 from ...query.planning.criteria_planning import check_criteria
 from ...query.planning.request_filters import filter_in_time
 from ...router.anchors import first_anchor_ms, lacks_anchor
+from ...router.disk_trials import check_disks
 from ...router.outcomes import applied_outcome
 from ...router.records import fill_record, header_of, unreadable
 from ...statemachine.encoding import decode_row
@@ -241,6 +243,8 @@ class FirstPatches:
     ) -> PatchFirstResponse:
         """Serve one call. Raises the errors of a query and of a patch."""
         call = await self._checked(request, topology, deadline, user)
+        if self._router.proposals.is_any_disk_full:
+            await self._check_disks(call)
         identity = await self._identity(call)
         notes = Notes(router=self._router, key=call.home_key, request=identity, topology=topology, deadline=deadline)
         try:
@@ -268,6 +272,13 @@ class FirstPatches:
         operand = requested_edits(request.edits, limits, filter_text=wanted.text)
         await refuse_filter_notation(request.edits.merge)
         return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user, [])
+
+    async def _check_disks(self, call: FirstCall) -> None:
+        """Raise DISK_FULL if the patch of the first match would be refused, before the request stores any note."""
+        for key, _ in (await self._first_matches(call))[:1]:
+            edit = encode_edit(key, call.operand, None, call.request.edits.new_ttl_ms)
+            command = Command(b"", NO_ANCHOR, edit, 1, owner=call.owner, has_patches=True)
+            await check_disks(self._router, [(group_of_key(key, call.topology.partitions), command)], call.deadline)
 
     async def _identity(self, call: FirstCall) -> Command:
         """The request id, the anchor and the owner, which are chosen as for any mutation."""
@@ -358,7 +369,8 @@ class FirstPatches:
         """The first matches in order, enough for all rivals. Empty only if no record has matched throughout."""
         candidates_max = SKIPPING_CANDIDATES_MAX if call.request.skip_locked else CANDIDATES_MAX
         # One and a half candidates for each running call, including this one.
-        limit = min(3 * self._rivals.count(call.home_key) // 2 * factor, candidates_max, self._limits.page_items_max)
+        calls = max(1, self._rivals.count(call.home_key))
+        limit = min(3 * calls // 2 * factor, candidates_max, self._limits.page_items_max)
         while True:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
             if (page := await self._page_with_matches(call, query)).records:
