@@ -55,6 +55,7 @@ from .admission.unread_answers import SMALL_ANSWER_BYTES_MAX, UnreadAnswers
 from .methods import KV, METHODS, Method, may_have_written
 from .metrics.call_counters import OK, CallCounters
 from .metrics.observer import EndedRequest, RequestObserver
+from .repeated_calls import correct_repeated_batch, previous_attempts
 from .request_ids import RequestIds
 from .watch_call import WatchCall
 
@@ -242,6 +243,8 @@ class Dispatcher:
                     response = await handler(message, deadline, user, change)
                 finally:
                     running_in, started_at = change.end(), change.started_at
+            if method.operation_checks is not None and caller.is_grpc and previous_attempts(caller.headers):
+                correct_repeated_batch(message, response)  # grpc/services.py corrects the errors of whole calls
 
             # 5. Encode the response. A large one needs room among the caller's unread responses.
             sent = response.SerializeToString() if isinstance(request, bytes) else response

@@ -17,9 +17,7 @@ from ..runtime.log_limit import LogRateLimit
 from .access.caller import Caller
 from .methods import Method, may_have_written
 from .metrics.call_counters import CallCounters
-
-PREVIOUS_ATTEMPTS_KEY = "grpc-previous-rpc-attempts"
-"""The header that gRPC adds to every attempt of a call but the first."""
+from .repeated_calls import PREVIOUS_ATTEMPTS_KEY
 
 REMEDY = (
     f"a write that is retried without an ID can be applied twice: add the header {REQUEST_ID_KEY} to every call, "
@@ -47,18 +45,12 @@ class RequestIds:
         own_id: bytes | None = getattr(request, "request_id", None)
         if own_id:
             return own_id
-        if not may_have_written(method, request):
-            return b""
-
-        texts, is_repeated = [], False
-        for name, value in caller.headers:
-            if name == REQUEST_ID_KEY:
-                texts.append(value)
-            elif name == PREVIOUS_ATTEMPTS_KEY:
-                is_repeated = True
+        texts, is_repeated = retry_headers(caller)
         if not texts:
             if is_repeated and lacks_request_id(method, request):
                 self._report_repetition(method, caller)
+            return b""
+        if not may_have_written(method, request):
             return b""
 
         request_id = self._parse(texts)
@@ -81,6 +73,17 @@ class RequestIds:
         self._log_limit.log(
             self._warn, "write_repeated_without_id", name, now, caller=name, method=method.name, remedy=REMEDY
         )
+
+
+def retry_headers(caller: Caller) -> tuple[list[str | bytes], bool]:
+    """The values of a call's header REQUEST_ID_KEY, and whether gRPC has sent the call before."""
+    texts, is_repeated = [], False
+    for name, value in caller.headers:
+        if name == REQUEST_ID_KEY:
+            texts.append(value)
+        elif name == PREVIOUS_ATTEMPTS_KEY:
+            is_repeated = True
+    return texts, is_repeated
 
 
 def lacks_request_id(method: Method, request: Any) -> bool:

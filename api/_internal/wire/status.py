@@ -12,7 +12,7 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 from grpc_status import rpc_status
 
-from ...errors import DOMAIN, Reason, RingholdError, code_of, error_for
+from ...errors import DOMAIN, KeyNotFound, Reason, RingholdError, code_of, error_for
 from ...proto.ringhold.v1.kv_pb2 import OperationError
 
 CONNECT_FAILURE_PREFIXES = (
@@ -37,12 +37,34 @@ there with up to three characters for each byte, and again in base64, with the d
 BODY_MESSAGE_BYTES_MAX = 2_000
 """The limit for a message in the body of a response: that of a REST request, or of one operation of a batch."""
 
+LOGGED_REFUSALS = frozenset(
+    {
+        Reason.REQUEST_ID_REUSED,
+        Reason.REQUEST_ABORTED,
+        Reason.CONDITION_NOT_MET,
+        Reason.DUPLICATE_VALUE,
+        Reason.QUOTA_EXCEEDED,
+        Reason.READ_ONLY,
+        Reason.NOT_A_NUMBER,
+        Reason.RECORD_NOT_INDEXABLE,
+        Reason.RECORD_NOT_PATCHABLE,
+        Reason.PATCHES_TOO_LARGE,
+        Reason.NUMBER_OUT_OF_RANGE,
+    }
+)
+"""Refusals that come from the group's log."""
+
 
 class FailedCall(Protocol):
     """The common part of the errors of grpc and grpc.aio."""
 
     def code(self) -> grpc.StatusCode: ...
     def details(self) -> str | None: ...
+
+
+def is_logged(error: RingholdError) -> bool:
+    """Whether the error of a write is its outcome in the log, and so holds for all attempts with its request ID."""
+    return isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details
 
 
 def as_repeatable(error: RingholdError) -> RingholdError:

@@ -17,13 +17,14 @@ from hashlib import sha256
 from ....ring.feature_levels import CHECKED_BATCH_IDS_LEVEL
 from ..._internal.arguments import to_bytes
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
+from ..._internal.wire.status import LOGGED_REFUSALS
 from ...errors import TRANSIENT_ERRORS, InDoubt, KeyNotFound, Reason, RingholdError, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Delete, Get, Operation, Touch
 from .batch import list_items_in
 from .retry_groups import OperationResult
-from .retry_state import LOGGED_REFUSALS, without_doubt
+from .retry_state import without_doubt
 from .routing import Routing
 from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
 

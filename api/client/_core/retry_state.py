@@ -9,10 +9,10 @@ from typing import Protocol
 
 from ....ring.feature_levels import ANCHOR_WANTED_LEVEL
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
+from ..._internal.wire.status import is_logged
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
-    KeyNotFound,
     Overloaded,
     Reason,
     RingholdError,
@@ -27,23 +27,6 @@ UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.
 
 ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
-
-LOGGED_REFUSALS = frozenset(
-    {
-        Reason.REQUEST_ID_REUSED,
-        Reason.REQUEST_ABORTED,
-        Reason.CONDITION_NOT_MET,
-        Reason.DUPLICATE_VALUE,
-        Reason.QUOTA_EXCEEDED,
-        Reason.READ_ONLY,
-        Reason.NOT_A_NUMBER,
-        Reason.RECORD_NOT_INDEXABLE,
-        Reason.RECORD_NOT_PATCHABLE,
-        Reason.PATCHES_TOO_LARGE,
-        Reason.NUMBER_OUT_OF_RANGE,
-    }
-)
-"""Refusals that come from the group's log."""
 
 
 class RetryState(Protocol):
@@ -120,8 +103,7 @@ class MutationRetryState:
         if self.may_be_applied:
             # Only the group's log ends the doubt. It has the outcome if the key has no record, another mutation has the
             # request_id, it was resolved first, the record did not allow it, or a transaction's operation was refused.
-            is_logged = isinstance(error, KeyNotFound) or error.reason in LOGGED_REFUSALS or "branch" in error.details
-            return error if is_logged else self._unknown_outcome()
+            return error if is_logged(error) else self._unknown_outcome()
         if error.reason == Reason.REQUEST_EXPIRED and self._may_replace_anchor and (anchor := log_time_in(error)):
             self.anchor, self._may_replace_anchor = anchor, False
             self._last = TimedOut(Reason.TIMED_OUT, "the deadline passed before an attempt with a new anchor")

@@ -18,7 +18,7 @@ from ringhold.api._internal.wire.status import from_status
 from ringhold.api.errors import Code, InDoubt, RingholdError, error_for
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.node.server.methods import SIMPLE
-from ringhold.node.server.request_ids import PREVIOUS_ATTEMPTS_KEY
+from ringhold.node.server.repeated_calls import PREVIOUS_ATTEMPTS_KEY
 
 from .machines import Machine
 from .rpc import CallNetwork, ClientNetwork, ConnectionLost, ConnectionRefused

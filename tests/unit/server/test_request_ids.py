@@ -240,3 +240,72 @@ async def test_a_refusal_tells_the_retry_policy_how_long_to_pause(front):
             await channel.unary_unary(f"/{KV}/Get")(b"", timeout=60)
     assert from_rpc_error(raised.value).reason == Reason.RATE_LIMITED
     assert 300 <= int(raised.value.trailing_metadata()[PUSHBACK_KEY]) <= 450
+
+
+@both_servers
+@pytest.mark.parametrize(
+    ("method", "reason", "headers", "is_in_doubt"),
+    [
+        ("Set", Reason.NO_PEERS, [(HEADER, "0a"), REPEATED], True),
+        ("Set", Reason.OVERLOADED, [(HEADER, "0a"), REPEATED], True),
+        ("Set", Reason.DRAINING, [(HEADER, "0a"), REPEATED], True),
+        ("Set", Reason.CONDITION_NOT_MET, [REPEATED], True),
+        ("DeleteRange", Reason.NO_QUORUM, [REPEATED], True),
+        ("Set", Reason.CONDITION_NOT_MET, [(HEADER, "0a"), REPEATED], False),
+        ("Set", Reason.IN_DOUBT, [(HEADER, "0a"), REPEATED], False),
+        ("Set", Reason.NO_PEERS, [(HEADER, "0a")], False),
+        ("Get", Reason.NO_PEERS, [(HEADER, "0a"), REPEATED], False),
+    ],
+)
+async def test_the_error_of_a_repeated_write_does_not_deny_an_earlier_attempt(
+    front, method, reason, headers, is_in_doubt
+):
+    """Its code, reason and details stay. Reads, first attempts and outcomes stored under the ID are left alone."""
+    refusal = error_for(reason, "refused; nothing was applied", {"retry_after_ms": "5"})
+
+    def check_ready():
+        if reason == Reason.DRAINING:  # before the request is received
+            raise refusal
+
+    async def refuse(*_):
+        raise refusal
+
+    dispatcher = dispatcher_of({METHODS[f"{KV}/{method}"]: refuse}, check_ready=check_ready)
+    options = [("grpc.enable_retries", 0)]  # otherwise gRPC removes the header of a repetition
+    async with (
+        serving(dispatcher, Limits(), front) as (_, address),
+        grpc.aio.insecure_channel(address, options) as channel,
+    ):
+        with pytest.raises(grpc.aio.AioRpcError) as raised:
+            await channel.unary_unary(f"/{KV}/{method}")(b"", metadata=headers, timeout=60)
+    error = from_rpc_error(raised.value)
+    assert (raised.value.code().name, error.reason) == (code_of(refusal).name, reason)
+    if is_in_doubt:
+        assert error.message == "refused; this attempt had no effect. An earlier attempt may have been applied"
+        assert error.details == {**refusal.details, "earlier_attempt": "unknown"}
+    else:
+        assert (error.message, error.details) == (refusal.message, refusal.details)
+
+
+@pytest.mark.parametrize(
+    ("headers", "in_doubt_of"),
+    [([(HEADER, "0a")], []), ([(HEADER, "0a"), REPEATED], ["unreachable"]), ([REPEATED], ["unreachable", "refused"])],
+)
+@virtual_time
+async def test_the_writes_of_a_repeated_batch_do_not_deny_an_earlier_attempt(headers, in_doubt_of, monkeypatch):
+    async with gateway_calls("a", "b") as node:
+        near, far = node.cluster.key_at("a"), node.cluster.key_at("b")
+        node.cluster.cut_off.add("b")
+        monkeypatch.setattr(node.cluster.nodes["a"].router, "is_hopeless", lambda _: True)
+        operations = {
+            "unreachable": {"set": {"key": far}},
+            "refused": {"set": {"key": near, "condition": {"present": True}}},
+            "read": {"get": {"key": far}},
+        }
+        response = await node.call(f"{KV}/Batch", kv_pb2.BatchRequest(operations=operations.values()), *headers)
+        errors = dict(
+            zip(operations, (each.error for each in kv_pb2.BatchResponse.FromString(response).results), strict=True)
+        )
+        assert [each.reason for each in errors.values()] == ["NO_PEERS", "CONDITION_NOT_MET", "NO_PEERS"]
+        assert [name for name, each in errors.items() if "earlier_attempt" in each.metadata] == in_doubt_of
+        assert not any("nothing was" in errors[name].message for name in in_doubt_of)
