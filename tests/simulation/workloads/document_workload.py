@@ -37,7 +37,7 @@ from ringhold.api._internal.aggregates.results import Report
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.status import from_operation_error
+from ringhold.api._internal.wire.status import from_operation_error, is_logged
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.client._core.long_batch import LongBatch
@@ -175,6 +175,7 @@ REFUSALS = (
 )
 """They are outcomes, so a retry gets them too."""
 
+BATCH_REPETITIONS_MAX = 4
 RETRIES_KEPT_MAX = 30
 KEPT_S_MIN = DEDUPE_WINDOW_MS / 1000 - 3
 """An outcome is kept for so much log time after the call began. The rest allows for anchors that were estimated."""
@@ -216,6 +217,11 @@ class Request:
     @property
     def writes(self) -> list[Write]:
         return writes_in([*self.then, *self.otherwise])
+
+
+def is_final(outcome: object) -> bool:
+    """Whether the result of a write comes from the log."""
+    return not isinstance(outcome, RingholdError) or is_logged(outcome)
 
 
 def writes_in(steps: Iterable[Step]) -> list[Write]:
@@ -433,7 +439,8 @@ class DocumentClient(WorkloadClient):
         for place, write in enumerate(writes):
             write.later = [each for each in writes[place + 1 :] if each.key == write.key]
         deletion = self._allow_deletes(writes)
-        if (outcomes := await self._batch_outcomes(steps)) is None:
+        has_own_id = self._draw.has("batch_ids") and self._rng.random() < 0.5
+        if (outcomes := await (self._repeat_batch if has_own_id else self._batch_outcomes)(steps)) is None:
             return
         if not any(isinstance(each, InDoubt) for each in outcomes):
             self._ledger.deletions.remove(deletion)
@@ -461,6 +468,37 @@ class DocumentClient(WorkloadClient):
             except RingholdError as error:
                 return [error] * len(steps)
         return batch.results
+
+    async def _repeat_batch(self, steps: Sequence[Step]) -> list[Any]:
+        """Send a batch with an ID and no anchors, until all writes have outcomes. Some are repeated even then."""
+        whole = self._core.batch([step.operation for step in steps], None, self._settings.timeout_s)
+        request = kv_pb2.BatchRequest(operations=whole.encoded(), request_id=self._rng.randbytes(16))
+        self._record_start("batch with an ID", request.request_id)
+        began_s, outcomes = self._ledger.log_times_s(), await self._attempt_batch(request)
+        for _ in range(BATCH_REPETITIONS_MAX):
+            has_slept = any(
+                now_s - began_s[group] > KEPT_S_MIN / 2 for group, now_s in self._ledger.log_times_s().items()
+            )
+            if has_slept or (all(map(is_final, outcomes)) and self._rng.random() < 0.7):
+                break
+            self._trace.count("batch with an ID repeated")
+            for place, again in enumerate(await self._attempt_batch(request)):
+                known = outcomes[place]
+                if is_final(known) and is_final(again):
+                    if getattr(known, "reason", known) != getattr(again, "reason", again):
+                        self._report(steps[place].write, [f"its batch has returned {known!r}, and then {again!r}"])
+                elif is_final(again) or not (is_final(known) or isinstance(known, InDoubt)):
+                    outcomes[place] = again
+        return outcomes
+
+    async def _attempt_batch(self, request: kv_pb2.BatchRequest) -> list[Any]:
+        """The version or the error of each write."""
+        try:
+            response = await self._network.call(self._rng.choice(self.endpoints), request, self._settings.timeout_s)
+        except RingholdError as error:
+            return [error] * len(request.operations)
+        results = [getattr(each, each.WhichOneof("kind")) for each in response.results]
+        return [from_operation_error(each) if hasattr(each, "reason") else each.version for each in results]
 
     async def _retry(self) -> None:
         """The request is the same, but the catalog may be another one by now."""

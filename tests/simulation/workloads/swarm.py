@@ -27,12 +27,12 @@ from ringhold.node.query.leader import kept_views, large_reads, local_query, sor
 from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues, outcome_sweeper
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.router import ordered_commands, router
+from ringhold.node.router import anchors, ordered_commands, router
 from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, table_walk
 from ringhold.node.snapshots import live_transfer as live_copy
 from ringhold.node.statemachine import journals, parts, patch_results
-from ringhold.node.transactions import claiming_writes, claims, coordinator, resolver, shared_claims
+from ringhold.node.transactions import claiming_writes, claims, coordinator, resolver, shared_claims, submitter
 
 from ..world import machines, seams
 from ..world.patches import Replace, patched
@@ -102,6 +102,7 @@ FEATURES: Mapping[str, Feature] = {
     "plain_service": Feature(0.3),
     "retry_policy": Feature(0.7, needs=("plain_service",)),
     "request_ids": Feature(0.7, needs=("retry_policy",)),
+    "batch_ids": Feature(0.5, needs=("batches",)),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -110,6 +111,7 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 * `documents`: set, delete and query documents, and retry old requests.
 * `patches`, `ttls`: patch documents, including one record concurrently, let them expire, and touch them.
 * `batches`: write a key several times in a batch, which may span several commands.
+* `batch_ids`: send some batches as a stock gRPC client does, with an ID and no anchors, and repeat them at any node.
 * `transactions`: compare, read and write documents in two branches, across up to four partitions.
 * `plain_indexes`, `unique_indexes`: create, retry and drop indexes, reuse their names, and compete for unique values.
 * `rebuilds`: rebuild indexes with the same or a different definition, and cancel some rebuilds.
@@ -211,6 +213,7 @@ LIMITS: Mapping[str, Limit] = {
         [
             (seams.REPLICATION_INIT, with_tiny_slices),
             *constants("OPERATION_WORK", 16_384, batches),
+            *constants("NOTE_WORK", 16_384, anchors, submitter),
             *constants("MATCH_WORK", 16_384, local_query),
             *constants("WORK_PER_SLICE", 512, slices),
             *constants("SMALL_QUERY_MAX", 1, large_queries),
