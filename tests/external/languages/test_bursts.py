@@ -23,7 +23,7 @@ def client(request: pytest.FixtureRequest, clients: dict[str, StockClient], clus
 
 
 def test_a_burst_with_a_long_deadline_waits(cluster: Situations, client: StockClient) -> None:
-    """2,000 Sets of 16 kB start at once, with a deadline of 60 s. The cluster needs the CPU to write them in half of it."""
+    """2,000 Sets of 16 kB start at once, with a deadline of 60 s. The cluster must be able to write them in 30 s."""
     assert summarize(cluster.large_burst(client, count=2_000, value_bytes=16_000)) == {}
 
 
