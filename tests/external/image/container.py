@@ -10,7 +10,7 @@ import os
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -23,8 +23,8 @@ REPOSITORY = Path(__file__).resolve().parents[3]
 CACHE = REPOSITORY / "build" / "image"
 PACKAGES = "python3-pip,python3-venv,python-is-python3"
 ENTER = """
-user="$1" mounts="$2"; shift 2
-ip link set lo up && mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && eval "$mounts" &&
+user="$1" setup="$2"; shift 2
+ip link set lo up && mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && eval "$setup" &&
 exec chroot --userspec="$user" "$0" "$@"
 """
 STOP_TIMEOUT_S = 15.0
@@ -103,22 +103,36 @@ class Image:
     def variables(self) -> dict[str, str]:
         return dict(variable.split("=", 1) for variable in self.config["Env"])
 
-    @contextmanager
-    def running(
-        self, volume: Path, read_only: Mapping[str, Path] | None = None, **variables: str
-    ) -> "Iterator[Container]":
-        """Run a container, like `docker run -v VOLUME:/data IMAGE`. At the end it is killed.
+    def command_line(
+        self, volume: Path, read_only: Mapping[str, Path], command: Sequence[str], hostname: str
+    ) -> list[str]:
+        """What runs a command in a new container, like `docker run -v VOLUME:/data`. By default it is the image's.
 
-        `read_only` maps further directories of the container to those of the host.
+        `read_only` maps further directories and files of the container to those of the host.
         """
         os.chown(volume, *map(int, self.config["User"].split(":")))
-        mounts = [["mount", "--bind", str(volume), f"{self.root}/data"]]
-        for target, source in (read_only or {}).items():
-            mounts.append(["mount", "--bind", "--read-only", "--mkdir", str(source), f"{self.root}{target}"])
-        apart = ["unshare", "--net", "--pid", "--mount", "--fork"]
-        words = [*apart, "sh", "-c", ENTER, str(self.root), self.config["User"], " && ".join(map(shlex.join, mounts))]
-        words += [*self.config["Entrypoint"], *self.config["Cmd"]]
-        environment = self.variables | variables
+        setup = [["hostname", hostname], ["mount", "--bind", str(volume), f"{self.root}/data"]]
+        for target, source in read_only.items():
+            inside = f"{self.root}{target}"
+            setup.append(["touch", inside] if source.is_file() else ["mkdir", "-p", inside])
+            setup.append(["mount", "--bind", "--read-only", str(source), inside])
+        apart = ["unshare", "--net", "--pid", "--mount", "--uts", "--fork"]
+        words = [*apart, "sh", "-c", ENTER, str(self.root), self.config["User"], " && ".join(map(shlex.join, setup))]
+        return [*words, *(command or [*self.config["Entrypoint"], *self.config["Cmd"]])]
+
+    @contextmanager
+    def running(
+        self,
+        volume: Path,
+        read_only: Mapping[str, Path] | None = None,
+        *,
+        command: Sequence[str] = (),
+        hostname: str = "container",
+        variables: Mapping[str, str] | None = None,
+    ) -> "Iterator[Container]":
+        """Run a container as `command_line` does. At the end it is killed."""
+        words = self.command_line(volume, read_only or {}, command, hostname)
+        environment = self.variables | dict(variables or {})
         with subprocess.Popen(words, env=environment, stdout=sys.stderr) as process:
             outside = psutil.Process(process.pid)
             wait_until(outside.children, "the container has a process")
@@ -142,7 +156,7 @@ class Container:
     def run(self, *command: str, **variables: str) -> "subprocess.CompletedProcess[str]":
         """Run a command in the container, like `docker exec`."""
         user, group = self.image.config["User"].split(":")
-        inside = ["nsenter", f"--target={self.first.pid}", "--net", "--pid", "--mount", "--root", "--wd"]
+        inside = ["nsenter", f"--target={self.first.pid}", "--net", "--pid", "--mount", "--uts", "--root", "--wd"]
         words = [*inside, f"--setuid={user}", f"--setgid={group}", *command]
         environment = self.variables | variables
         return subprocess.run(words, env=environment, capture_output=True, check=False, text=True, timeout=90)

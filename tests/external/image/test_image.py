@@ -15,11 +15,14 @@ import psutil
 import pytest
 from external.image.container import Buildah, Container, Image, unpacked
 from external.image.docker_host import HOST, DockerHost, Machine, docker_host
-from runbooks.steps import blocks
+from runbooks.steps import MANUAL, blocks
+from support.node_certificates import CLUSTER, certificates
 from support.nodes import wait_until
 
 TOOLS = ("buildah", "mmdebstrap", "nsenter", "ip", "socat", "curl")
 CURL_CANNOT_CONNECT = 7
+TIMED_OUT = 124
+OPEN_WARNING = "anyone who can connect"
 BASE_PYTHON = "import sys; print(sys._base_executable)"
 
 
@@ -61,10 +64,51 @@ def test_it_answers(container: Container) -> None:
 
 
 def test_health(container: Container) -> None:
-    """The health check ignores proxies, and fails if there is no node."""
+    """The health check ignores proxies."""
     assert container.is_healthy()
     assert container.is_healthy(http_proxy="http://127.0.0.1:9", HTTP_PROXY="http://127.0.0.1:9")
-    assert not container.is_healthy(RINGHOLD_HTTP="0.0.0.0:9")
+
+
+@pytest.mark.parametrize("source", ["flags", "variables", "file"])
+def test_health_with_other_settings(image: Image, tmp_path: Path, source: str) -> None:
+    """The check follows the HTTP address, TLS and the data directory. It gets no answer from a node that hangs."""
+    folder = certificates(tmp_path / "certs", "node-1")
+    settings = {
+        "data_dir": "/data/node",
+        "http": "127.0.0.2:8080",
+        "cluster": CLUSTER,
+        "tls_ca_file": "/tls/ca.crt",
+        "tls_cert_file": "/tls/node-1.crt",
+        "tls_key_file": "/tls/node-1.key",
+    }
+    (folder / "node.toml").write_text("".join(f'{name} = "{value}"\n' for name, value in settings.items()))
+    subprocess.run(["chown", "-R", image.config["User"], folder], check=True)
+    arguments = {
+        "flags": [f"--{name.replace('_', '-')}={value}" for name, value in settings.items()],
+        "variables": [],
+        "file": ["--config", "/tls/node.toml"],
+    }[source]
+    variables = {f"RINGHOLD_{name.upper()}": value for name, value in settings.items() if source == "variables"}
+    command = [*image.config["Entrypoint"], "serve", *arguments]
+    (tmp_path / "volume").mkdir()
+    with image.running(tmp_path / "volume", {"/tls": folder}, command=command, variables=variables) as started:
+        wait_until(started.is_healthy, "the health check passes")
+        started.first.suspend()
+        assert started.run("timeout", "1", *image.config["Healthcheck"]["Test"][1:]).returncode == TIMED_OUT
+
+
+def test_health_with_several_processes(image: Image, tmp_path: Path) -> None:
+    """Process 1 is then the supervisor, which has no port."""
+    with image.running(tmp_path, variables={"RINGHOLD_PROCESSES": "2"}) as started:
+        wait_until(started.is_healthy, "the health check passes")
+
+
+def test_health_without_a_node(image: Image, tmp_path: Path) -> None:
+    """The lock file that an earlier node has left does not count."""
+    (tmp_path / "node.lock").write_text("1\nhttps 0.0.0.0 50052\n")
+    with image.running(tmp_path, command=["sleep", "infinity"]) as started:
+        wait_until(lambda: started.first.name() == "sleep", "the container runs its command")
+        assert not started.is_healthy()
 
 
 def test_what_a_node_does_not_need(container: Container) -> None:
@@ -102,20 +146,47 @@ def keeps_sigterm(process: psutil.Process) -> bool:
     return any(mask >> (signal.SIGTERM - 1) & 1 for mask in masks)
 
 
+def test_guide_in_order(host: DockerHost) -> None:
+    """All commands of the guide work in the order printed, and leave a cluster that is closed and healthy."""
+    outputs = [host.enter(command) for heading in docker_headings() for command in commands_of(heading)]
+    assert "\nhealthy: " in outputs[-1]
+    assert OPEN_WARNING not in outputs[-1]
+    assert "Set RINGHOLD_TOKEN" in refusal(host.remote, "get", "hello")
+
+
 def test_guide_for_development(host: DockerHost) -> None:
-    """The guide's first command serves the host, and other machines cannot connect."""
-    (command,) = commands_of("Docker containers")
-    host.enter(command)
-    (container,) = host.containers.values()
-    wait_until(lambda: is_ready(container), "the node serves")
+    """The guide's first container is healthy, says that it is open, and serves the host but no other machine."""
+    *start, _ = commands_of("Docker containers")
+    for command in start:
+        host.enter(command)
     host.enter("ringhold set hello world")
+    assert OPEN_WARNING in host.enter("ringhold status")
     for port in (50051, 50052):
         assert host.remote.run("curl", f"http://{HOST}:{port}").returncode == CURL_CANNOT_CONNECT
 
 
+def test_guide_for_an_existing_volume(host: DockerHost) -> None:
+    """A container that was started with the default replication factor becomes healthy by the guide's command."""
+    run, wait, _ = commands_of("Docker containers")
+    host.enter(run.replace("-e RINGHOLD_REPLICATION_FACTOR=1", ""))
+    wait_until(lambda: is_ready(host.containers["dev"]), "the node serves")
+    assert "degraded" in host.enter("ringhold status")
+    host.enter("ringhold cluster set rf=1")
+    host.enter(wait)
+
+
+def test_guide_for_compose(host: DockerHost) -> None:
+    """The host can use each node's port, and the records survive `docker compose down`."""
+    *start, down = commands_of("Docker Compose")
+    for command in [*start, "ringhold set hello world", down, *start]:
+        host.enter(command)
+    for port in (50051, 50053, 50055):
+        assert host.enter(f"ringhold get hello -o plain --endpoints 127.0.0.1:{port}") == "world"
+
+
 def test_guide_for_other_machines(host: DockerHost) -> None:
     """A remote client is refused before there is a user, and afterwards unless it has a token."""
-    *start, create_user = commands_of("Serve other machines")
+    *start, create_user, _ = commands_of("Serve other machines")
     for command in start:
         host.enter(command)
     for attempt in (["set", "hello", "early"], ["user", "create", "early", "--role", "admin"]):
@@ -135,11 +206,19 @@ def test_guide_for_other_machines(host: DockerHost) -> None:
 
 
 def test_tls_alone_is_open(host: DockerHost) -> None:
-    """Without RINGHOLD_INSECURE=false and a user, a remote client has full access, as the guide warns."""
-    *start, _ = commands_of("Serve other machines")
+    """Without RINGHOLD_INSECURE=false and a user, a remote client has full access, and the node says so."""
+    *start, _, _ = commands_of("Serve other machines")
     for command in start:
         host.enter(command.replace("-e RINGHOLD_INSECURE=false", ""))
     assert call(host.remote, "set", "hello", "world").returncode == 0
+    for command in (["status"], ["doctor", "cluster"]):
+        assert OPEN_WARNING in call(host.remote, *command).stdout
+
+
+def docker_headings() -> list[str]:
+    """The heading of the deployment guide's section on Docker, and those of its subsections."""
+    section = (MANUAL / "deploy.md").read_text().partition("\n## Docker containers\n")[2].partition("\n## ")[0]
+    return ["Docker containers", *re.findall(r"^### (.*)", section, re.MULTILINE)]
 
 
 def commands_of(heading: str) -> list[str]:
