@@ -491,8 +491,9 @@ class ContinuousBackup:
 class ClusterStatus:
     """The health and load of the cluster and its nodes.
 
-    * `health`: HEALTHY, DEGRADED (all keys are available, but the cluster tolerates fewer failures than configured),
-      NOT_SERVING (some keys cannot be read or written) or UNSPECIFIED. `problems` lists the reasons, most severe first.
+    * `health`: HEALTHY, DEGRADED (all keys are available, but the cluster tolerates fewer failures than configured
+      or may refuse writes), NOT_SERVING (some keys cannot be read or written) or UNSPECIFIED. `problems` lists the
+      reasons, most severe first.
     * `unavailable_partitions`: the partitions without a reachable leader.
     * `lost_partitions`: the unavailable partitions that have no healthy replica on any node.
     * `is_settled`: whether all replicas are on their target nodes and no node is JOINING or LEAVING. If not, `moves`
