@@ -9,6 +9,7 @@ matched at once, so that objects can move between lists, fields and dictionaries
    new match leads back to step 2, so the outer objects go first.
 """
 
+import inspect
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator
 from functools import cached_property
@@ -302,7 +303,7 @@ def stored_kind(part: WrittenPart, stored: Container[Any]) -> Any:
     sibling = siblings.get(part.name) or (siblings.get(0) if part.is_element else None)
     if sibling and sibling.has_fields and not part.is_dictionary:
         return sibling.kind
-    return next((each for each in part.kind.__mro__ if each in stored), None)
+    return next((each for each in inspect.getmro(part.kind) if each in stored), None)
 
 
 def differs_only_in_digits(old: WrittenPart) -> bool:
