@@ -11,7 +11,9 @@ from external.console.browser import NARROW, WIDE, chromium, sign_in
 from external.console.lagging import relayed_cluster
 from external.console.shop import PAGES, Shop, running_shop
 from playwright.sync_api import Browser, Page, expect
+from support.nodes import node_processes, running_nodes
 
+from ringhold import Client
 from ringhold.api._internal.documents.json_layout import readable_json
 from ringhold.api._internal.slicing import finished
 from ringhold.node.server.console.value_display import key_text
@@ -378,3 +380,19 @@ def test_signing_out_says_how_far_it_has_reached(page: Page, shop: Shop) -> None
     for node in shop.nodes[1:]:
         node.start()
     shop.wait_until_healthy()
+
+
+def test_an_open_node_warns_until_it_has_a_user(browser: Browser, tmp_path: Path) -> None:
+    """The warning is accessible, and an Overview that is left open loses it without being loaded again by hand."""
+    (node,) = node_processes(tmp_path, 1)
+    endpoint = node.grpc
+    node.grpc = endpoint.replace("127.0.0.1", "0.0.0.0")
+    node.arguments = ["--insecure", "--advertise-grpc", endpoint, "--partitions", "4", "--replication-factor", "1"]
+    with running_nodes([node]), browser.new_context(viewport=WIDE) as context, Client(endpoint, timeout=60) as client:
+        page = context.new_page()
+        page.goto(f"http://{node.http}/")
+        expect(page.locator("#open")).to_contain_text("ringhold user create root")
+        check_looks(page)
+        token = client.admin.create_user("root", roles=["admin"])
+        sign_in(page, token)
+        expect(page.locator("#open")).to_have_count(0)
