@@ -89,7 +89,7 @@ class DedupeTable:
         self._small_limits = records_max, bytes_max
         self._large_limits = records_max * LARGE_RECORDS_FACTOR, bytes_max * LARGE_BYTES_FACTOR
         self._share_prefix = dedupe_key(group, SHARES_MINUTE, b"")
-        self._oldest_minute = 0  # no record has an earlier minute; only used to skip scans
+        self._next_expiry_ms = DEDUPE_WINDOW_MS + MINUTE_MS  # no record expires earlier; only used to skip scans
         self._oldest = {0: prefix(Kind.DEDUPE, group), PRIVATE_MINUTES: dedupe_key(group, PRIVATE_MINUTES, b"")}
         """No record of the two ranges has a lower key, because new ones are in the window."""
         self._minute = -1  # the minute of the last key, and the prefix of its keys
@@ -204,32 +204,33 @@ class DedupeTable:
         Deletes more records than `commands` can add, which is an outcome and a note each, but a limited number, so that
         no entry takes long.
         """
-        if self._oldest_minute < (end_minute := first_kept_minute(self._state.log_time_ms)):
-            self._evict_before(end_minute, EVICTIONS_PER_COMMAND * commands + EVICTIONS_PER_ENTRY, staged)
+        if self._state.log_time_ms >= self._next_expiry_ms:
+            self._evict_expired(EVICTIONS_PER_COMMAND * commands + EVICTIONS_PER_ENTRY, staged)
 
     def sweep(self, staged: StagedBatch) -> None:
         """Apply a sweep: raise the limits if it is the first, and delete expired records."""
         self._state.has_large_dedupe_table = True
-        if self._oldest_minute < (end_minute := first_kept_minute(self._state.log_time_ms)):
-            self._evict_before(end_minute, EVICTIONS_PER_SWEEP, staged)
+        if self._state.log_time_ms >= self._next_expiry_ms:
+            self._evict_expired(EVICTIONS_PER_SWEEP, staged)
 
     def has_backlog(self, reader: Reader, log_time_ms: int) -> bool:
         """Whether more records have expired by this log time than the next entry would evict anyway."""
-        end_minute = first_kept_minute(log_time_ms)
-        if self._oldest_minute >= end_minute or self._state.dedupe_records <= EVICTIONS_PER_ENTRY:
+        if log_time_ms < self._next_expiry_ms or self._state.dedupe_records <= EVICTIONS_PER_ENTRY:
             return False
+        end_minute = first_kept_minute(log_time_ms)
         expired: list[Row] = []
         for offset, start in self._oldest.items():
             end = dedupe_key(self._group, offset + end_minute, b"")
             expired += reader.scan(start, end, limit=EVICTIONS_PER_ENTRY + 1, bytes_max=EVICTED_BYTES_MAX)
         return len(expired) > EVICTIONS_PER_ENTRY or sum(len(stored) for _, stored in expired) >= EVICTED_BYTES_MAX
 
-    def _evict_before(self, end_minute: int, slice_max: int, staged: StagedBatch) -> None:
-        """Delete up to `slice_max` of the oldest records before a minute.
+    def _evict_expired(self, slice_max: int, staged: StagedBatch) -> None:
+        """Delete up to `slice_max` of the oldest records that have expired.
 
         The scan starts after the records deleted last, because RocksDB is slow on ranges of deleted rows until it
         compacts them.
         """
+        end_minute = first_kept_minute(self._state.log_time_ms)
         rows = list(self._take_oldest(end_minute, slice_max, staged))
         if len(rows) > self._state.dedupe_records:
             raise Damaged("the group has more stored outcomes than its state says")
@@ -239,7 +240,7 @@ class DedupeTable:
                 self._release(key, stored, staged)
         self._state.dedupe_records -= len(rows)
         if len(rows) < slice_max and sum(len(stored) for _, stored in rows) < EVICTED_BYTES_MAX:
-            self._oldest_minute = end_minute
+            self._next_expiry_ms = (end_minute + 1) * MINUTE_MS + DEDUPE_WINDOW_MS
 
     def _take_oldest(self, end_minute: int, count: int, staged: StagedBatch) -> Iterator[Row]:
         """The oldest records before a minute, under private and first keys. Private ones exist only with owners."""
