@@ -196,7 +196,7 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
     if described is None:
         return cluster_pb2.NodeStatus(node=node, reachable=False)
     is_lag_known = described.feature_level_max >= LAG_REPORTS_LEVEL or node.id in report.entries_behind
-    return cluster_pb2.NodeStatus(
+    status = cluster_pb2.NodeStatus(
         node=node,
         reachable=True,
         partitions_led=sum(1 for led in described.led_groups if led.group),  # group 0 is the system group
@@ -219,11 +219,13 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
             described.certificate_expires_in_s if described.HasField("certificate_expires_in_s") else None
         ),
         insecure=described.insecure,
-        is_open=is_open(described, topology),
         outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
         transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,
         entries_behind=report.entries_behind[node.id] if is_lag_known else None,
     )
+    if (is_known_open := is_open(described, topology)) is not None:
+        status.is_open = is_known_open
+    return status
 
 
 def is_open(described: DescribeReply, topology: Topology) -> bool | None:
