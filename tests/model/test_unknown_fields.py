@@ -138,6 +138,56 @@ def test_an_id_that_contradicts_the_key_wins_with_a_warning():
         assert updated(holding(list[task]), tasks, lambda _: [task(1, "cook")]) == [tasks[0] | {"title": "cook"}]
 
 
+def test_a_close_call_is_reported_although_only_the_loser_has_unknown_fields():
+    task = make_dataclass("Task", [("id", int), ("title", str)])
+    tasks = [{"id": 1, "title": "wash"}, {"id": 2, "title": "cook", "tag": 2}]
+    with pytest.warns(RingholdWarning, match="dropped"):
+        assert updated(holding(list[task]), tasks, lambda _: [task(1, "cook")]) == [{"id": 1, "title": "cook"}]
+    assert updated(holding(list[task]), tasks, lambda _: [task(1, "iron")]) == [{"id": 1, "title": "iron"}]
+
+
+def test_an_element_with_the_texts_of_two_stored_ones_is_reported():
+    """The first text field need not be the one that names an object."""
+    member = make_dataclass("Member", [("role", str), ("name", str)])
+    members = [{"role": "owner", "name": "Ann", "tag": 1}, {"role": "guest", "name": "Bob", "tag": 2}]
+    with pytest.warns(RingholdWarning, match="it keeps"):
+        updated(holding(list[member]), members, lambda _: [member("owner", "Bob")])
+    assert updated(holding(list[member]), members, lambda _: [member("guest", "Bob")]) == members[1:]
+
+
+def test_numbers_that_come_to_equal_those_under_another_key_are_reported():
+    size = make_dataclass("Size", [("cores", int), ("memory", int)])
+    model = holding(dict[str, size])
+    sizes = {"min": {"cores": 1, "memory": 512, "tag": 1}, "max": {"cores": 2, "memory": 1024, "tag": 2}}
+
+    def times(factor):
+        return lambda found: {name: size(each.cores * factor, each.memory * factor) for name, each in found.items()}
+
+    with pytest.warns(RingholdWarning, match="it keeps"):
+        updated(model, sizes, times(2))
+    assert [each["tag"] for each in updated(model, sizes, times(3)).values()] == [1, 2]
+    assert updated(model, sizes, lambda found: {"min": found["max"]}) == {"min": sizes["max"]}
+
+
+class Draft(BaseModel):
+    text: str
+    previous: "Draft | None" = None
+
+
+@pytest.mark.parametrize("inner", [{}, {"tag": 1}])
+def test_the_outermost_object_can_change_its_depth(inner):
+    first = {"text": "first", "previous": None} | inner
+    second = {"text": "second", "previous": first, "tag": 2}
+
+    def written(change):
+        stored = json.dumps(second).encode()
+        given = remembered(stored, value := load_model(Draft, stored))
+        return json.loads(ModelWriter(Draft, "warn").encode_over(stored, change(value), given))
+
+    assert written(lambda draft: draft.previous) == first
+    assert written(lambda draft: Draft(text="third", previous=draft)) == {"text": "third", "previous": second, "tag": 2}
+
+
 def test_copies_whose_numbers_come_to_equal_their_neighbours_stay_in_place():
     """Other objects with these values continue the ones that they equal, with a warning."""
     step = make_dataclass("Step", [("name", str), ("rank", int)])

@@ -26,6 +26,14 @@ class HandedOut:
         """The stored parts that were handed out as this very object. A validator may put one in several places."""
         return self._originals.get((id(new.value), new.path)) or self._originals.get((id(new.value), None), [])
 
+    def has_other_depth(self, root: WrittenPart) -> bool:
+        """Whether the new outermost object was given as an inner one, or contains the one that was outermost."""
+        roots = {id(each.snapshot.value) for each in self._given}
+        if not roots or id(root.value) in roots:
+            return False
+        was_inner = any(part.value is root.value for each in self._given for part in each.snapshot.walk())
+        return was_inner or any(id(part.value) in roots for part in snapshot_of(root.value, set()).walk())
+
     def equal_elements(self, olds: Elements, news: Elements) -> dict[int, int]:
         """Maps the positions of new elements to those that were handed out equal, generated values included."""
         given = {at: ours.content() for at, old in olds.items() for ours, _ in self._snapshots_of(old)}

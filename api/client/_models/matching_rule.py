@@ -134,8 +134,11 @@ def remaining_doubt(pair: Pair) -> Verdict:
 
 
 def is_close_call(winner: Pair, loser: Pair, *, is_loser_gone: bool) -> bool:
-    """Whether a match needs a warning, because the key and the place of the new object point to different ones."""
+    """Whether a match needs a warning, because the new object's key, text or place points to another stored one."""
     if loser.has_key and winner.has_key is False:
         return loser.equal >= winner.equal
-    is_displaced = is_loser_gone and loser.place >= Place.SAME_POSITION and winner.has_id is None
-    return is_displaced and loser.equal + (loser.place is Place.SAME_FIELD) >= winner.equal
+    if not is_loser_gone or winner.has_id is not None:
+        return False
+    if loser.place is Place.SAME_FIELD:  # edited numbers may well come to equal those in another field
+        return not winner.has_text or loser.equal + 1 >= winner.equal
+    return (loser.place is Place.SAME_POSITION or loser.has_own_text) and loser.equal >= winner.equal

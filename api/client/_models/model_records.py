@@ -165,9 +165,9 @@ class LoadedRecord:
         )
         matching.run(self._old, new)
         for part, at_stake in matching.doubts():
-            is_loss = part.origin is None
             noted = self._doubts.get(part.path)
-            if (noted is None or is_loss > noted.is_loss) and any(map(self._has_unknown, at_stake)):
+            if (noted is None or not noted.is_loss) and any(map(self._has_unknown, at_stake)):
+                is_loss = part.origin is None or not self._has_unknown(part.origin)
                 self._doubts[part.path] = Doubt(".".join(part.path), DROPPED if is_loss else KEPT, is_loss)
 
     def _generated_fields(self) -> set[tuple[type, str]]:

@@ -51,16 +51,19 @@ class Matching:
         """The parts with several equally good matches. Only a field or a copy can still decide for them."""
         self._doubts: list[tuple[WrittenPart, list[WrittenPart]]] = []
         """New parts, each with stored ones that it may or may not continue."""
+        self._close_calls: list[tuple[Pair, WrittenPart]] = []
+        """Matches, each with a stored part that fits about as well."""
 
     def run(self, old: WrittenPart, new: WrittenPart) -> None:
         if old.is_stored_as_written or not may_continue(old, new):
             return
-        if old.is_object and all(each.is_stored_as_written for each in old.parts.values() if each.is_container):
+        is_flat = old.is_object and all(each.is_stored_as_written for each in old.parts.values() if each.is_container)
+        if is_flat and not self._handed_out.has_other_depth(new):
             self._match_flat(old, new)
             return
         news = new.containers()
         self._match_same_objects(news)
-        if self._is_unmatched(old) and self._is_unmatched(new):
+        if new.origin is None:  # the record keeps its unknown fields, even if the earlier object has moved into it
             self._link(old, new)
         for origin, part in [(each.origin, each) for each in news if each.origin]:
             self._match_members(origin, part)
@@ -72,10 +75,16 @@ class Matching:
         for new, olds in self._doubts:
             if new.origin is None and (id(olds), new.path) not in seen:  # many parts may share one long list
                 seen.add((id(olds), new.path))
-                lost = (part for old in olds if self._is_unmatched(old) for part in old.containers())
-                yield new, list(filter(self._is_unmatched, lost))
+                yield new, self._lost_with(olds)
             elif [new.origin] == olds:
                 yield new, olds
+        for winner, loser in self._close_calls:
+            yield winner.new, [winner.old, *self._lost_with([loser])]
+
+    def _lost_with(self, olds: list[WrittenPart]) -> list[WrittenPart]:
+        """The unmatched ones of these stored parts, and the unmatched parts within them."""
+        parts = (part for old in olds if self._is_unmatched(old) for part in old.containers())
+        return list(filter(self._is_unmatched, parts))
 
     def _link(self, old: WrittenPart, new: WrittenPart) -> None:
         new.continue_from(old)
@@ -246,7 +255,7 @@ class Matching:
         for pair in ranked:
             winner = winners.get(pair.new, pair)
             if winner is not pair and is_close_call(winner, pair, is_loser_gone=self._is_unmatched(pair.old)):
-                self._doubts.append((winner.new, [winner.old]))
+                self._close_calls.append((winner, pair.old))
 
     def _guess_for_digits(self, ranked: list[Pair]) -> None:
         """Matches by position where only digits are at stake, because a wrong guess then does no harm."""
