@@ -11,14 +11,9 @@ A stopped read has worked in vain. So none is stopped while all are still quick,
 import asyncio
 from math import inf
 
-from ...runtime.slices import SLICE_S_MAX
 from ...statemachine.query_spec import ReadBudget
 from ..large_queries import ReadStopped
 from .prefetching import Pause
-
-COUNTED_AGAIN_AFTER_S = SLICE_S_MAX / 3
-"""A slice counts once more for each such time that it has taken, as with a costly pattern. The time counts only up to
-SLICE_S_MAX, so that one stall of the machine makes no read large."""
 
 NEVER_STOPPED = 2
 """A large read goes on if fewer others are older or have a turn. One or two callers thus never repeat work."""
@@ -69,7 +64,7 @@ class LargeReads:
 class MeteredRead:
     """Counts the slices of one read, which pauses through `pause`. It must `end`, whatever happens."""
 
-    __slots__ = ("_is_large", "_large_reads", "_now", "_pause", "_resumed_at", "budget", "slices")
+    __slots__ = ("_is_large", "_large_reads", "_pause", "budget", "slices")
 
     def __init__(self, *, large_reads: LargeReads, budget: ReadBudget, pause: Pause) -> None:
         self.budget = budget
@@ -77,13 +72,11 @@ class MeteredRead:
         self._large_reads = large_reads
         self._pause = pause
         self._is_large = False
-        self._now = asyncio.get_running_loop().time
-        self._resumed_at = self._now()
 
     async def pause(self) -> None:
         """Wait for the next slice. Raises ReadStopped."""
         budget = self.budget
-        self.slices += 1 + int(min(self._now() - self._resumed_at, SLICE_S_MAX) / COUNTED_AGAIN_AFTER_S)
+        self.slices += 1
         if not self._is_large and self.slices > budget.small_slices:
             self._is_large = True
             self._large_reads.add(self)
@@ -94,7 +87,6 @@ class MeteredRead:
         if budget.wait_until_wanted is not None:
             await budget.wait_until_wanted()
         await self._pause()
-        self._resumed_at = self._now()
 
     def end(self) -> None:
         if self._is_large:
