@@ -22,6 +22,9 @@ rules:
   - apiGroups: [discovery.k8s.io] # they have the zone of the pod's machine
     resources: [endpointslices]
     verbs: [list]
+  - apiGroups: [""] # on SIGTERM: whether the namespace is being deleted. A Role grants this only for its own.
+    resources: [namespaces]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

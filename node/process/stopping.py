@@ -2,8 +2,9 @@
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 
 from ..config import NodeConfig
 from ..datadir.directory import DataDirectory
@@ -13,7 +14,7 @@ from ..runtime.clock import BootClock, Clock
 from ..runtime.signals import stop_signals
 from ..server.http2.server import Http2Server, wait_until
 from ..shutdown.kubernetes import KubernetesPolicy
-from ..shutdown.policy import StopAction, parse_pod_name
+from ..shutdown.policy import StopAction
 from ..shutdown.shutdown import (
     FixedPolicy,
     SelfRemoved,
@@ -70,7 +71,7 @@ def make_shutdown(
 
     return Shutdown(
         signals=signals,
-        policy=stop_policy(config, clock),
+        policy=stop_policy(config, clock, partial(reachable_nodes, node)),
         decommission=node.rebalancing.decommission,
         guard=node.stop_guard,
         clock=clock,
@@ -80,13 +81,20 @@ def make_shutdown(
     )
 
 
-def stop_policy(config: NodeConfig, clock: Clock) -> StopPolicy:
+def reachable_nodes(node: RunningNode) -> list[str]:
+    """The names of the other nodes that this one can reach."""
+    topology = node.topology_store.current
+    if topology is None:
+        return []
+    peers = [each for each in topology.nodes if each.id != node.settings.node.id]
+    return [each.name for each in peers if node.replication.liveness.is_peer_alive(each.id)]
+
+
+def stop_policy(config: NodeConfig, clock: Clock, live_peers: Callable[[], Iterable[str]]) -> StopPolicy:
     """Decides whether SIGTERM means a restart, a wait for the quorums, or a decommission."""
     if config.on_sigterm != "kubernetes":
         return FixedPolicy(StopAction(config.on_sigterm))
-    name = parse_pod_name(config.name or "")
-    assert name is not None, "NodeConfig checks this"
-    return KubernetesPolicy(name[1], stateful_set_api(config, clock))
+    return KubernetesPolicy(node=config.name, api=stateful_set_api(config, clock), live_peers=live_peers)
 
 
 async def drain(node: RunningNode, servers: RunningServers, drain_timeout_s: float) -> None:

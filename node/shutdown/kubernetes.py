@@ -6,6 +6,7 @@ The token and the certificates of the service account are read again for each re
 import asyncio
 import json
 import ssl
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +20,8 @@ from .policy import (
     StopAction,
     StopActionUnknown,
     decide_stop_action,
+    parse_namespace_deletion,
+    parse_pod_name,
     parse_stateful_set,
     parse_zones,
 )
@@ -125,6 +128,14 @@ class StatefulSetApi:
         slices = f"/apis/discovery.k8s.io/v1/namespaces/{self._account.namespace()}/endpointslices"
         return parse_zones(await self._request("GET", f"{slices}?labelSelector=kubernetes.io/service-name={service}"))
 
+    async def is_namespace_deleted(self) -> bool:
+        """Whether the namespace is being deleted. False if the pod may not read it. Raises StopActionUnknown."""
+        try:
+            answer = await self._request("GET", f"/api/v1/namespaces/{self._account.namespace()}")
+        except ApiRefused:  # the Roles of releases up to 0.8.0 lack the permission, and their pods must still scale
+            return False
+        return parse_namespace_deletion(answer)
+
     def _path(self, namespace: str) -> str:
         return f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{self._name}"
 
@@ -179,11 +190,41 @@ def check_status(status: int, method: str, path: str) -> None:
 
 
 class KubernetesPolicy:
-    """A `StopPolicy` that decides by the number of pods in the StatefulSet."""
+    """A `StopPolicy` that decides by the number of pods in the StatefulSet.
 
-    def __init__(self, ordinal: int, api: StatefulSetApi) -> None:
-        self._ordinal = ordinal
+    Two deletions of the whole cluster do not show in that number:
+
+    * When a namespace is deleted, its StatefulSet stays unchanged until the pods are gone. So the pod asks for the
+      namespace too.
+    * A StatefulSet that has vanished may have been deleted with `--cascade=orphan`, to be created again. Then its pods
+      keep running, and a pod that is scaling away must finish moving its data. So it goes on until they have stopped.
+
+    `node` is the name of this node, and `live_peers` returns those of the other nodes that are running.
+    """
+
+    def __init__(self, *, node: str, api: StatefulSetApi, live_peers: Callable[[], Iterable[str]]) -> None:
+        pod = parse_pod_name(node)
+        assert pod is not None, "NodeConfig checks this"
+        self._set_name, self._ordinal = pod
         self._api = api
+        self._live_peers = live_peers
+        self._last_seen: StatefulSet | None = None
 
     async def stop_action(self) -> StopAction:
-        return decide_stop_action(self._ordinal, await self._api.fetch())
+        try:
+            found = self._last_seen = await self._api.fetch()
+        except StopActionUnknown as unknown:
+            if unknown.is_deletion and self._have_its_pods_stopped():
+                return StopAction.STOP
+            raise
+        action = decide_stop_action(self._ordinal, found)
+        if action is not StopAction.STOP and await self._api.is_namespace_deleted():
+            return StopAction.STOP
+        return action
+
+    def _have_its_pods_stopped(self) -> bool:
+        """Whether no pod runs that the StatefulSet last included. Pods that scale away must not wait for each other."""
+        if self._last_seen is None:
+            return False
+        pods = filter(None, map(parse_pod_name, self._live_peers()))
+        return not any(name == self._set_name and self._last_seen.includes(ordinal) for name, ordinal in pods)

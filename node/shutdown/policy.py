@@ -45,8 +45,12 @@ class StatefulSet:
     replicas: int
     start: int = 0
     is_deleted: bool = False
+    """Whether it is being deleted together with its pods. With `--cascade=orphan` they stay, and this is false."""
     version: str = field(default="", compare=False)
     """Its `resourceVersion`, on which a change is conditional."""
+
+    def includes(self, ordinal: int) -> bool:
+        return self.start <= ordinal < self.start + self.replicas
 
 
 def decide_stop_action(ordinal: int, stateful_set: StatefulSet) -> StopAction:
@@ -61,7 +65,7 @@ def decide_stop_action(ordinal: int, stateful_set: StatefulSet) -> StopAction:
     """
     if stateful_set.replicas == 0 or stateful_set.is_deleted:
         return StopAction.STOP
-    if stateful_set.start <= ordinal < stateful_set.start + stateful_set.replicas:
+    if stateful_set.includes(ordinal):
         return StopAction.WAIT
     return StopAction.DECOMMISSION
 
@@ -90,9 +94,14 @@ def parse_stateful_set(body: bytes, namespace: str, name: str) -> StatefulSet:
     return StatefulSet(
         replicas=_number(spec, "replicas"),
         start=_number(ordinals, "start") if "start" in ordinals else 0,
-        is_deleted=metadata.get("deletionTimestamp") is not None,
+        is_deleted=_is_being_deleted(metadata) and not _orphans_its_pods(metadata),
         version=str(metadata.get("resourceVersion", "")),
     )
+
+
+def parse_namespace_deletion(body: bytes) -> bool:
+    """Whether the namespace in an answer of the API server is being deleted. Raises MalformedAnswer."""
+    return _is_being_deleted(_object(_json(body), "metadata"))
 
 
 def parse_zones(body: bytes) -> dict[str, str]:
@@ -106,6 +115,15 @@ def parse_zones(body: bytes) -> dict[str, str]:
         return {str(each.get("nodeName")): str(each.get("zone") or "") for each in endpoints}
     except (KeyError, TypeError, AttributeError) as error:
         raise MalformedAnswer("the answer is not a list of EndpointSlices") from error
+
+
+def _is_being_deleted(metadata: dict[str, Any]) -> bool:
+    return metadata.get("deletionTimestamp") is not None
+
+
+def _orphans_its_pods(metadata: dict[str, Any]) -> bool:
+    finalizers = metadata.get("finalizers")
+    return isinstance(finalizers, list) and "orphan" in finalizers
 
 
 def _json(body: bytes) -> Any:

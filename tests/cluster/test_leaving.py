@@ -67,7 +67,7 @@ def test_a_pod_within_the_replicas_restarts(fake: FakeKubernetes, pods: Sequence
     assert node.terminate() == 0
     before = identity_of(node)
     assert not before.left
-    assert len(fake.paths) == 1
+    assert len(fake.paths) == 2  # the StatefulSet and the namespace
     assert "node_stopping node=node-3 action=restart" in node.output
     node.start()
     node.wait_until_ready()
@@ -189,6 +189,23 @@ def test_a_second_sigterm_stops_a_leaving_pod(fake: FakeKubernetes, slow: Sequen
         assert node.terminate() == 0
         assert not identity_of(node).left
         assert states_of(client)["node-4"] == "LEAVING"
+
+
+@pytest.mark.exhaustive
+def test_a_leaving_pod_stops_with_its_deleted_set(fake: FakeKubernetes, slow: Sequence[NodeProcess]) -> None:
+    """It goes on while the other pods run, as they do after `--cascade=orphan`."""
+    *kept, node = slow
+    fake.scale(3, SET)
+    node.signal(signal.SIGTERM)
+    with Client([kept[0].grpc]) as client:
+        wait_until(lambda: states_of(client)["node-4"] == "LEAVING", "it leaves")
+    fake.sets.clear()
+    asked = len(fake.paths)
+    wait_until(lambda: len(fake.paths) >= asked + 2, "it has asked again after the first 404")
+    assert "node_stopping" not in node.output
+    assert [each.terminate() for each in kept] == [0, 0, 0]
+    assert node.wait() == 0
+    assert not identity_of(node).left
 
 
 @pytest.fixture

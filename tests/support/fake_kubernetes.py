@@ -17,6 +17,7 @@ from aiohttp import web
 from support.certificates import Certificates
 
 NAMESPACE = "store"
+NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 TOKEN = "a.token.of-a-service_account"
 START_TIMEOUT_S = 60.0
 
@@ -79,6 +80,8 @@ class FakeKubernetes:
     """The paths of all requests."""
     endpoints: dict[str, list[dict[str, str]]] = field(default_factory=dict)
     """Those of each Service."""
+    namespace: dict[str, str] | None = field(default_factory=lambda: {"name": NAMESPACE})
+    """Its metadata; None if the account may not read it."""
 
     def scale(self, replicas: int, name: str = "ringhold", *, start: int | None = None) -> None:
         """Set the replicas of a StatefulSet, as `kubectl scale` does. The account may read a new set."""
@@ -116,6 +119,8 @@ class FakeKubernetes:
             return await self.permanent_failure(request)
         if request.headers.get("Authorization") != f"Bearer {self.token}":
             return await status(401)(request)
+        if request.path == NAMESPACE_PATH:
+            return web.json_response({"metadata": self.namespace}) if self.namespace else await status(403)(request)
         if request.path.endswith("/endpointslices"):
             service = request.query["labelSelector"].removeprefix("kubernetes.io/service-name=")
             return web.json_response({"items": [{"endpoints": self.endpoints.get(service)}]})
@@ -164,6 +169,7 @@ async def serve(
     app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}", fake.answer)
     app.router.add_route("*", "/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}/scale", fake.answer)
     app.router.add_get(f"/apis/discovery.k8s.io/v1/namespaces/{NAMESPACE}/endpointslices", fake.answer)
+    app.router.add_get(NAMESPACE_PATH, fake.answer)
     runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.1, handler_cancellation=True)
     await runner.setup()
     site = web.TCPSite(runner, "127.0.0.1", 0, ssl_context=tls(certificates) if certificates else None)

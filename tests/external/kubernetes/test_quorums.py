@@ -134,16 +134,32 @@ def test_a_pod_that_cannot_reach_the_api_server_is_replaced(store):
         store.wait_for_nodes(3)
 
 
-def test_uninstalling_beside_a_dead_pod(store):
-    """No pod waits."""
+def begin_to_leave_beside_a_dead_pod(store):
+    """Returns the ID of ringhold-3, whose decommission can't end because only two other nodes run."""
+    store.scale(4)
     strand(store, "ringhold-0")
+    store.shell("kubectl scale statefulset ringhold --replicas=3")
+    store.plane.wait_until(lambda: "node_decommissioning" in store.log("ringhold-3"), "ringhold-3 leaves")
+    return store.uids()["ringhold-3"]
+
+
+def test_uninstalling_beside_a_dead_and_a_leaving_pod(store):
+    """No pod waits. But the leaving one outlasts a deletion of the StatefulSet that keeps the pods."""
+    uid = begin_to_leave_beside_a_dead_pod(store)
+    store.shell("kubectl delete statefulset ringhold --cascade=orphan")
+    with store.writing() as writer:  # for long enough that the pod asks for its StatefulSet several times
+        store.plane.wait_until(lambda: len(writer.acknowledged) >= 200, "the client writes")
+    store.shell("helm upgrade ringhold manifests/chart --reuse-values")
+    assert store.uids().get("ringhold-3") == uid
     store.shell("helm uninstall ringhold")
     store.plane.wait_until(lambda: not store.pods(), "all pods are gone", FAR_BELOW_THE_BOUND_S)
     store.shell(f"kubectl uncordon --selector {ZONE_LABEL}")
 
 
-def test_deleting_the_namespace(new_namespace):
-    """Kubernetes deletes the pods before their StatefulSet. They see that all were told to stop, and do not wait."""
+def test_deleting_the_namespace_beside_a_dead_and_a_leaving_pod(new_namespace):
+    """Kubernetes deletes the pods before their StatefulSet. They see that the namespace ends, and do not wait."""
     store = install(new_namespace("deleted"))
+    begin_to_leave_beside_a_dead_pod(store)
     store.shell("kubectl delete namespace deleted --wait=false")
     store.plane.wait_until(lambda: not store.pods(), "all pods are gone", FAR_BELOW_THE_BOUND_S)
+    store.shell(f"kubectl uncordon --selector {ZONE_LABEL}")

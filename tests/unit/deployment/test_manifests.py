@@ -165,13 +165,14 @@ def test_pods_are_unprivileged() -> None:
     assert instruction("USER") == "{runAsUser}:{runAsGroup}".format_map(template["securityContext"])
 
 
-def test_pods_have_three_permissions() -> None:
-    """They read and scale one StatefulSet, and list endpoints. The Role is bound to the pods' service account."""
-    read, scale, zones = resource("Role")["rules"]
+def test_pods_have_four_permissions() -> None:
+    """They read and scale one StatefulSet, list endpoints and read their namespace, through their service account."""
+    read, scale, zones, namespace = resource("Role")["rules"]
     name = resource("StatefulSet")["metadata"]["name"]
     assert read == {"apiGroups": ["apps"], "resources": ["statefulsets"], "resourceNames": [name], "verbs": ["get"]}
     assert scale == {**read, "resources": ["statefulsets/scale"], "verbs": ["patch"]}
     assert zones == {"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"], "verbs": ["list"]}
+    assert namespace == {"apiGroups": [""], "resources": ["namespaces"], "verbs": ["get"]}
     binding = resource("RoleBinding")
     account = resource("ServiceAccount")
     assert binding["roleRef"] == {"apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "ringhold"}

@@ -36,9 +36,9 @@ async def test_on_sigterm_selects_the_stop_policy() -> None:
         (NodeConfig(data_dir=Path("d"), on_sigterm="wait"), StopAction.WAIT),
         (NodeConfig(data_dir=Path("d"), on_sigterm="leave"), StopAction.DECOMMISSION),
     ):
-        assert await stop_policy(config, BootClock()).stop_action() is ending
+        assert await stop_policy(config, BootClock(), list).stop_action() is ending
     asking = NodeConfig(data_dir=Path("d"), name="r-3", on_sigterm="kubernetes", kubernetes_api="https://h:1")
-    assert isinstance(stop_policy(asking, BootClock()), KubernetesPolicy)
+    assert isinstance(stop_policy(asking, BootClock(), list), KubernetesPolicy)
 
 
 def test_the_folder_of_a_decommissioned_node_gets_a_new_node(tmp_path: Path) -> None:

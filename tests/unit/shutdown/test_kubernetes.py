@@ -1,7 +1,7 @@
 """Reading the StatefulSet from the API server, over real HTTP."""
 
 import ssl
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
@@ -49,6 +49,10 @@ def api_of(fake: FakeKubernetes, fetch_s_max: float = TIMEOUT_S) -> StatefulSetA
     )
 
 
+def policy_of(fake: FakeKubernetes, live_peers: Sequence[str] = ()) -> KubernetesPolicy:
+    return KubernetesPolicy(node="ringhold-3", api=api_of(fake, 1), live_peers=lambda: live_peers)
+
+
 async def test_each_fetch_reads_the_current_stateful_set(fake: FakeKubernetes) -> None:
     """Each fetch is one GET, in the namespace of the service account."""
     api = api_of(fake)
@@ -62,12 +66,53 @@ async def test_each_fetch_reads_the_current_stateful_set(fake: FakeKubernetes) -
 
 async def test_the_policy_follows_the_number_of_pods(fake: FakeKubernetes) -> None:
     """The same pod may have to leave, to restart or to stop."""
-    policy = KubernetesPolicy(3, api_of(fake))
+    policy = policy_of(fake)
     assert await policy.stop_action() is StopAction.DECOMMISSION
     fake.scale(4)
     assert await policy.stop_action() is StopAction.WAIT
     fake.scale(0)
     assert await policy.stop_action() is StopAction.STOP
+
+
+@pytest.mark.parametrize("code", [404, pytest.param(401, marks=pytest.mark.long)])
+async def test_a_leaving_pod_stops_after_the_pods_of_its_deleted_set(fake: FakeKubernetes, code: int) -> None:
+    """While one of them runs, as after `--cascade=orphan`, there is no new answer. Other nodes do not count."""
+    running = ["ringhold-4", "ringhold-3~2", "other-0", "elsewhere", "ringhold-2~2"]
+    policy = policy_of(fake, running)
+    assert await policy.stop_action() is StopAction.DECOMMISSION
+    fake.permanent_failure = status(code)
+    with pytest.raises(StopActionUnknown, match=str(code)):
+        await policy.stop_action()
+    running.remove("ringhold-2~2")
+    assert await policy.stop_action() is StopAction.STOP
+
+
+async def test_a_denial_is_no_deletion_even_if_no_other_pod_runs(fake: FakeKubernetes) -> None:
+    """They may only be restarting."""
+    policy = policy_of(fake)
+    await policy.stop_action()
+    fake.permitted.clear()
+    with pytest.raises(ApiRefused):
+        await policy.stop_action()
+
+
+async def test_a_set_that_orphans_its_pods_does_not_stop_them(fake: FakeKubernetes) -> None:
+    """Until it vanishes, only its finalizer tells this deletion from one that includes the pods."""
+    fake.delete()
+    fake.sets["ringhold"]["metadata"]["finalizers"] = ["orphan"]
+    assert await policy_of(fake).stop_action() is StopAction.DECOMMISSION
+    fake.sets["ringhold"]["metadata"]["finalizers"] = ["foregroundDeletion"]
+    assert await policy_of(fake).stop_action() is StopAction.STOP
+
+
+@pytest.mark.parametrize(("replicas", "usual"), [(3, StopAction.DECOMMISSION), (4, StopAction.WAIT)])
+async def test_all_pods_stop_with_their_namespace(fake: FakeKubernetes, replicas: int, usual: StopAction) -> None:
+    """A pod that may not read its namespace decides by the StatefulSet alone."""
+    fake.scale(replicas)
+    fake.namespace = {"deletionTimestamp": "2026-01-01T00:00:00Z"}
+    assert await policy_of(fake).stop_action() is StopAction.STOP
+    fake.namespace = None
+    assert await policy_of(fake).stop_action() is usual
 
 
 async def test_a_rotated_token_is_used(fake: FakeKubernetes) -> None:
