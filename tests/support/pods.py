@@ -58,6 +58,8 @@ def pod_of(stateful_set: Resource, ordinal: int) -> Pod:
     variables: dict[str, str] = {}
     for variable in container["env"]:
         source = variable.get("valueFrom")
+        if source and source.get("secretKeyRef", {}).get("optional"):  # no manifest creates that Secret
+            continue
         value = fields[source["fieldRef"]["fieldPath"]] if source else expand(variable["value"], variables)
         variables[variable["name"]] = value
     return Pod(

@@ -27,6 +27,17 @@
 {{- end -}}
 {{- end }}
 
+{{/* Not empty if the nodes admit remote clients without a token or a certificate. A test compares this with a node. */}}
+{{- define "ringhold.isOpen" -}}
+{{- $isOn := dict -}}
+{{- range concat (include "ringhold.nodeVariables" . | fromYamlArray) (.Values.extraEnv | default list) -}}
+  {{- $_ := set $isOn .name (regexMatch "^(?i)(1|t|true|y|yes|on)$" (toString .value)) -}}
+{{- end -}}
+{{- if not (or $isOn.RINGHOLD_REQUIRE_USERS $isOn.RINGHOLD_TLS_CLIENT_AUTH) -}}
+open
+{{- end -}}
+{{- end }}
+
 {{/* The bytes of a Kubernetes quantity, such as 1.5Gi, 500M or 1e9. */}}
 {{- define "ringhold.bytes" -}}
 {{- $text := toString . -}}

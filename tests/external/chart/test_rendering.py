@@ -59,6 +59,12 @@ def chart(*values: str, release: str = "ringhold") -> list[Resource]:
     return [each for each in yaml.safe_load_all(done.stdout) if each]
 
 
+def notes(*values: str) -> str:
+    command = ["helm", "install", "ringhold", CHART, "--dry-run=client", "-o", "json"]
+    output = subprocess.check_output([*command, *(f"--set={each}" for each in values)])
+    return " ".join(json.loads(output)["info"]["notes"].split())
+
+
 def pods(resources: list[Resource]) -> list[Resource]:
     return [
         *(each["spec"]["template"] for each in of_kind(resources, "StatefulSet")),
@@ -426,8 +432,32 @@ def test_the_notes_warn_of_too_few_partitions(replicas: int | None, processes: i
     """They do so exactly when the nodes do, and with the same advice."""
     values = {"replicas": replicas, "processes": processes, "settings.partitions": partitions}
     values["resources.limits.memory"] = f"{processes}Gi"
-    flags = [f"--set={name}={value}" for name, value in values.items() if value]
-    output = subprocess.check_output(["helm", "install", "ringhold", CHART, "--dry-run=client", "-o", "json", *flags])
-    notes = " ".join(json.loads(output)["info"]["notes"].split())
-    warning = notes.partition("WARNING: ")[2].partition(" To create it again")[0]
+    given = [f"{name}={value}" for name, value in values.items() if value]
+    warning = notes(*given).partition("WARNING: ")[2].partition(" To create it again")[0]
     assert warning == partition_shortage((replicas or 3) * processes, partitions or PARTITIONS_DEFAULT)
+
+
+@pytest.mark.parametrize(
+    ("values", "is_open"),
+    [
+        ("users.enabled=true", False),
+        ("tls.enabled=false", False),
+        ("users.enabled=false", True),
+        ("users.enabled=false,tls.enabled=false", True),
+        ("users.enabled=false,settings.tls_client_auth=true", False),
+        ("users.enabled=false,settings.tls_client_auth=false", True),
+        ("users.enabled=false,tls.enabled=false,settings.require_users=1", False),
+        ("users.enabled=false,extraEnv[0].name=RINGHOLD_REQUIRE_USERS,extraEnv[0].value=Yes", False),
+    ],
+)
+def test_the_notes_warn_of_an_open_cluster(monkeypatch: pytest.MonkeyPatch, values: str, is_open: bool) -> None:
+    """They do so exactly when a node asks for neither a token nor a certificate, and their command ends that."""
+    pod = pod_of(of_kind(chart(values), "StatefulSet")[0], 0)
+    for name, value in {**pod.variables, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}.items():
+        monkeypatch.setenv(name, value)
+    config = node_config(pod.arguments)
+    assert (config.needs_users or config.tls_client_auth) is not is_open
+    remedy = re.search(r"WARNING: .* full access.* upgrade ringhold .* --reuse-values --set (\S+)", notes(values))
+    assert bool(remedy) is is_open
+    if remedy:
+        assert "WARNING" not in notes(values, remedy[1])
