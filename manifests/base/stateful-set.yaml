@@ -1,7 +1,7 @@
 # The nodes. All pods have the same --seeds and --bootstrap-expect: the pod at the first seed forms the cluster, once,
 # when all three pods are up (docs/operate/kubernetes.md). To scale later, change only `replicas`, not these flags.
 # --on-sigterm=kubernetes: when a pod is stopped, it reads `replicas`. If the StatefulSet was scaled down, the pod
-# first moves its data to the other nodes. Otherwise it serves while its stop would cost a quorum, for up to 10 minutes.
+# first moves its data to the other nodes. Otherwise it serves for up to 10 minutes while a partition needs it.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -100,6 +100,12 @@ spec:
               value: $(PEERS_SERVICE)
             - name: RINGHOLD_HTTP_HOST_NAMES # of the clients' Service, which has the name of the StatefulSet
               value: $(STATEFUL_SET).$(POD_NAMESPACE),$(STATEFUL_SET).$(POD_NAMESPACE).svc.$(CLUSTER_DOMAIN)
+            - name: RINGHOLD_TOKEN # for `kubectl exec`, once the cluster has a user: docs/operate/kubernetes.md
+              valueFrom:
+                secretKeyRef:
+                  name: ringhold-users
+                  key: admin
+                  optional: true
           ports:
             - name: grpc
               containerPort: 50051

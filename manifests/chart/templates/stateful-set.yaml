@@ -19,6 +19,9 @@
 - { name: RINGHOLD_REQUIRE_USERS, value: "true" }
 - { name: RINGHOLD_FIRST_USERS_DIR, value: /run/secrets/ringhold-users }
 - { name: RINGHOLD_TOKEN_FILE, value: /run/secrets/ringhold-users/admin } # for `kubectl exec`
+{{- else }}
+- name: RINGHOLD_TOKEN
+  valueFrom: { secretKeyRef: { name: {{ include "ringhold.usersSecret" . }}, key: admin, optional: true } }
 {{- end }}
 {{- range $setting, $value := omit .Values.settings "engine" "http_host_names" }}
 - name: RINGHOLD_{{ upper $setting | replace "." "__" }}

@@ -1,10 +1,12 @@
-"""The Jobs and the volume of the chart's backups."""
+"""The Jobs, the volume and the restore points of the chart's backups."""
 
 import json
+import time
 
 from external.kubernetes.places import volume_folder
 
 from ringhold.api.backup import BackupDestination, list_backups
+from ringhold.api.backup.continuous.moments import time_text
 
 
 def start_job(store, task, name, **variables):
@@ -17,14 +19,14 @@ def start_job(store, task, name, **variables):
     store.shell('kubectl create -f - <<<"$JOB"', JOB=json.dumps(job))
 
 
-def run_job(store, task, name, expected="Complete"):
+def run_job(store, task, name, expected="Complete", **variables):
     """Asserts how the Job ends, and returns its log."""
 
     def ends():
         status = store.plane.get(f"/apis/batch/v1/namespaces/{store.name}/jobs/{name}")["status"]
         return {each["type"] for each in status.get("conditions", [])} & {"Complete", "Failed"}
 
-    start_job(store, task, name)
+    start_job(store, task, name, **variables)
     store.plane.wait_until(ends, f"the Job {name} has ended")
     log = store.shell(f"kubectl logs job/{name}")
     assert ends() == {expected}, log
@@ -39,3 +41,18 @@ def backup_folder(store):
 def backups_on_the_volume(store, state="complete"):
     """Their ids, the oldest first."""
     return [each.id for each in list_backups(BackupDestination(str(backup_folder(store)))) if each.state == state]
+
+
+def last_point_ms(store):
+    with store.client() as client:
+        points = client.admin.status(timeout=60).continuous_backup
+    return points.last_point_ms if points else 0
+
+
+def wait_for_point(store):
+    """Returns the time of one that has all writes so far. The very next one may have been taken before them."""
+    time_ms = time.time() * 1000
+    for _ in range(2):
+        store.plane.wait_until(lambda after=time_ms: last_point_ms(store) > after, "a point is stored", 240)
+        time_ms = last_point_ms(store)
+    return time_text(time_ms)

@@ -10,6 +10,8 @@ from external.kubernetes.images import build_image
 from external.kubernetes.namespace import Namespace
 from external.kubernetes.places import LOGS, REPOSITORY, S3_ADDRESS, STATE
 
+pytest.register_assert_rewrite("external.kubernetes.reader")
+
 
 @pytest.fixture(scope="session")
 def plane():

@@ -31,8 +31,8 @@ POLL_S = 0.5
 ETCD = "http://127.0.0.1:2379"
 KUBECONFIG = STATE / "kubeconfig"
 CONTROLLERS = """cronjob deployment disruption endpoint endpointslice garbagecollector horizontalpodautoscaling job
-    namespace persistentvolume-binder pv-protection pvc-protection replicaset root-ca-cert-publisher serviceaccount
-    statefulset ttl-after-finished"""
+    namespace nodelifecycle persistentvolume-binder podgc pv-protection pvc-protection replicaset
+    root-ca-cert-publisher serviceaccount statefulset taint-eviction-controller ttl-after-finished"""
 CREDENTIALS = f"""
     new='openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 7'
     $new -subj /CN=test-ca -keyout ca.key -out {CA_FILE} -addext keyUsage=keyCertSign
@@ -75,12 +75,13 @@ class ControlPlane:
             "--service-account-key-file=accounts.key",
             "--service-account-signing-key-file=accounts.key",
             "--service-account-issuer=https://kubernetes.default.svc.cluster.local",
-            "--disable-admission-plugins=TaintNodesByCondition",  # no controller would remove the taint `not-ready`
+            "--disable-admission-plugins=TaintNodesByCondition",  # the stand-in's machines are ready at once
             "--feature-gates=TranslateStreamCloseWebsocketRequests=false",  # the stand-in has no SPDY
         )
         self.wait_until(self._is_ready, "the API server is ready")
         shared = [f"--kubeconfig={KUBECONFIG}", "--leader-elect=false", "--secure-port=0"]
         controllers = [f"--controllers={','.join(CONTROLLERS.split())}", f"--flex-volume-plugin-dir={STATE}/flex"]
+        controllers.append("--node-monitor-grace-period=24h")  # the stand-in sends no heartbeats
         self.run("kube-controller-manager", *shared, *controllers, f"--root-ca-file={CA_FILE}")
         self.run("kube-scheduler", *shared)
         self.run("coredns", "-conf", "Corefile")
@@ -135,6 +136,21 @@ class ControlPlane:
         finally:
             self._processes["kube-apiserver"].send_signal(signal.SIGCONT)
         self.wait_until(self._is_ready, "the API server is back")
+
+    @contextmanager
+    def machine_off(self, name: str) -> Iterator[None]:
+        """Marks the machine as the node controller marks a silent one. The stand-in then cuts the power of its pods."""
+
+        def set_ready(status: str) -> None:
+            machine = self.get(f"/api/v1/nodes/{name}")
+            machine["status"]["conditions"] = [{"type": "Ready", "status": status}]
+            assert self.request("PUT", f"/api/v1/nodes/{name}/status", machine)[0] == 200
+
+        set_ready("Unknown")
+        try:
+            yield
+        finally:
+            set_ready("True")
 
     def _is_ready(self) -> bool:
         try:

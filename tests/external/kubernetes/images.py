@@ -77,6 +77,12 @@ def build_image(checkout: Path) -> str:
     return reference
 
 
+def push(image: str, reference: str) -> None:
+    """Makes an image available under a further name, as a registry would."""
+    if not image_folder(reference).exists():
+        image_folder(reference).symlink_to(image_folder(image))
+
+
 def install(checkout: Path, sources: list[str], console_script: str, prefix: Path) -> None:
     package = prefix / "lib" / "ringhold"
     package.mkdir(parents=True)

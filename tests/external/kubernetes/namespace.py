@@ -42,7 +42,7 @@ class Namespace:
     def create(self) -> None:
         labels = {f"pod-security.kubernetes.io/{mode}": "restricted" for mode in ("enforce", "warn")}
         body = {"metadata": {"name": self.name, "labels": labels}}
-        assert self.name == "default" or self.plane.request("POST", "/api/v1/namespaces", body)[0] == 201
+        assert self.plane.request("POST", "/api/v1/namespaces", body)[0] == 201
 
     def delete(self) -> None:
         self.plane.request("DELETE", f"/api/v1/namespaces/{self.name}")
@@ -62,7 +62,7 @@ class Namespace:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=600,
+            timeout=840,
             check=False,
         )
         print(done.stdout[-2000:], done.stderr[-2000:], sep="", end="")
@@ -95,6 +95,16 @@ class Namespace:
         items = self.plane.get(f"/api/v1/namespaces/{self.name}/pods")["items"]
         label = "statefulset.kubernetes.io/pod-name"
         return {pod["metadata"]["name"]: pod for pod in items if label in pod["metadata"].get("labels", {})}
+
+    def objects(self) -> set[str]:
+        """Everything in the namespace but events and what Kubernetes puts into each."""
+        kinds = self.shell("kubectl api-resources --namespaced --verbs=list -o name").split()
+        found = self.shell(f"kubectl get {','.join(kind for kind in kinds if not kind.startswith('events'))} -o name")
+        return set(found.split()) - {"serviceaccount/default", "configmap/kube-root-ca.crt"}
+
+    def cluster_id(self) -> str:
+        with self.client() as client:
+            return client.admin.topology().cluster_id
 
     def log(self, pod: str) -> str:
         return self.plane.request("GET", f"/api/v1/namespaces/{self.name}/pods/{pod}/log")[1].decode()

@@ -1,12 +1,11 @@
-"""One cluster from the Helm chart, with TLS and users, and a second one that is restored from its backup."""
+"""One cluster from the Helm chart, with TLS and users, and its backups on a volume."""
 
 import json
 import re
 
 import pytest
 from external.kubernetes.backup_jobs import backup_folder, backups_on_the_volume, run_job, start_job
-from external.kubernetes.manual import RUNBOOKS, commands
-from external.kubernetes.places import LOGS, REPOSITORY
+from external.kubernetes.places import LOGS
 
 from ringhold import Client, Reason, RingholdError
 from ringhold.api.backup.contents import CHUNK_SUFFIX
@@ -14,7 +13,6 @@ from ringhold.api.backup.contents import CHUNK_SUFFIX
 pytestmark = pytest.mark.in_order
 
 UPGRADE = "helm upgrade ringhold manifests/chart --reset-then-reuse-values"
-BACKUPS = "s3://backups/shop"
 TO_THE_VOLUME = "backup.enabled=true,backup.s3.url=,backup.keySecret=backup-key,backup.incremental=false"
 VALUES = """
 priorityClassName: databases
@@ -22,19 +20,6 @@ podLabels: {team: shop}
 extraEnv: [{name: GREETING, value: "from $(POD_NAME)"}]
 backup: {schedule: "@yearly", verifySchedule: "@yearly"} # the scenarios start the Jobs
 """
-
-
-def cluster_id(namespace):
-    with namespace.client() as client:
-        return client.admin.topology().cluster_id
-
-
-def run_backup_job(store, name):
-    """Returns the keys that the backup must have."""
-    with store.writing() as writer:
-        keys = [*store.acknowledged, *writer.acknowledged]
-        run_job(store, "backup", name)
-    return keys
 
 
 @pytest.fixture(scope="module")
@@ -45,18 +30,6 @@ def store(new_namespace):
     store.log_in()
     store.wait_for_nodes(3)
     return store
-
-
-@pytest.fixture
-def drill(new_namespace):
-    drill = new_namespace("drill")
-    yield drill
-    drill.delete()
-
-
-def test_helm_test(store):
-    """The chart's own test passes."""
-    assert "Succeeded" in store.shell("helm test ringhold --logs")
 
 
 def test_priority_labels_and_variables(store):
@@ -102,7 +75,8 @@ def test_backup_to_a_volume(store):
         openssl rand -hex 32 >key
         kubectl create secret generic backup-key --from-file=key
         {UPGRADE} --set {TO_THE_VOLUME}""")
-    run_backup_job(store, "to-volume")
+    with store.writing():
+        run_job(store, "backup", "to-volume")
     store.shell(f"ringhold backup verify {backup_folder(store)} --key-file key")
     assert "encrypted" in store.shell(f"! ringhold backup verify {backup_folder(store)} 2>&1")
 
@@ -131,65 +105,23 @@ def test_verifying_on_a_schedule(store):
     chunk.write_bytes(sound)
 
 
-def test_restore_drill(store, drill, s3_variables):
-    """The runbook restores the CronJob's backup from S3 in another namespace, and the original goes on undisturbed."""
-    # The stand-in's image has all extras, so it would not miss this one.
-    assert re.search(r"\.whl\)\[[\w,]*\bs3\b", (REPOSITORY / "Dockerfile").read_text())
-    for namespace in (store, drill):
-        (namespace.folder / "s3.env").write_text(s3_variables)
-    store.shell(f"""
-        kubectl create secret generic s3 --from-env-file=s3.env
-        {UPGRADE} --set backup.keySecret=,backup.incremental=true,backup.s3.url={BACKUPS},backup.s3.existingSecret=s3
-    """)
-    with store.client() as client:
-        client.set("session", "Ada", ttl=3600)
-    drill.acknowledged = run_backup_job(store, "to-s3")
-    run_job(store, "verify", "in-s3")
-    original = store.uids(), cluster_id(store)
-    with store.writing():
-        drill.shell(commands(RUNBOOKS, "Restore a backup"), BACKUPS=BACKUPS)
-    store.wait_for_nodes(3)
-    assert (store.uids(), cluster_id(store)) == original
-
-    drill.log_in()
-    assert cluster_id(drill) != cluster_id(store)
-    drill.client_options["token"] = store.client_options["token"]  # programs keep their tokens
-    drill.assert_has(drill.acknowledged)
-    with store.client() as client:
-        left_s = client.get("session").ttl_s
-    with drill.client() as client:
-        assert client.get("session").ttl_s < left_s + 10  # the backup is older than a start of three pods
-        assert client.get(store.acknowledged[-1], default=None) is None
-
-
-def test_recover_from_two_lost_volumes(store):
-    """The runbook makes the last volume a new cluster of three. No write is in flight, so that volume has them all."""
-    before = cluster_id(store)
-    store.lose_volume("ringhold-0")
-    store.lose_volume("ringhold-1")
-    store.shell(commands(RUNBOOKS, "Recover from a lost quorum"), SURVIVORS="2", LOST="0 1")
-    store.wait_for_nodes(3)
-    assert cluster_id(store) != before
-    store.assert_has(store.acknowledged)
-
-
 def test_a_failed_backup_prunes_and_fails(store):
-    """The recovered cluster is another one, so its Job adds no backup. It still prunes, and keeps the newest."""
-    store.shell(f"{UPGRADE} --set {TO_THE_VOLUME},backup.keep=1")
+    """Its Job adds no backup. It still prunes, and keeps the newest."""
+    store.shell(f"{UPGRADE} --set backup.keep=1")
     _, newest = backups_on_the_volume(store)
-    assert "--new-cluster" in run_job(store, "backup", "refused", "Failed")
+    assert "--no-such-flag" in run_job(store, "backup", "refused", "Failed", CREATE_FLAGS="--no-such-flag")
     assert backups_on_the_volume(store) == [newest]
 
 
-def test_continue_the_backups(store):
-    """After the first backup the usual Job works, and the earlier cluster's backup stays until it is pruned."""
-    (earlier,) = backups_on_the_volume(store)
-    store.shell(commands(RUNBOOKS, "Make the first backup"))
-    _, first = backups_on_the_volume(store)
-    run_job(store, "backup", "as-usual")
-    kept, second = backups_on_the_volume(store)
-    assert kept == earlier
-    assert second > first
-    store.shell(commands(RUNBOOKS, "Prune the old cluster's backups"))
-    (last,) = backups_on_the_volume(store)
-    assert last > second
+def test_the_notes_close_an_open_cluster(new_namespace):
+    """With TLS but without users, a stranger can write until the command in the notes has run."""
+    store = new_namespace("open")
+    notes = store.shell("helm install ringhold manifests/chart --wait --set users.enabled=false,minReadySeconds=0")
+    store.shell("kubectl get configmap ringhold-ca -o 'jsonpath={.data.ca\\.crt}' >ca.crt")
+    put = "curl -sS -o /dev/null -w '%{http_code}' --cacert ca.crt -X PUT -d Ada https://ringhold.open:50052/v1/kv/k"
+    assert store.shell(put) == "200"
+    (command,) = re.findall(r"^ +(helm .*)", notes.partition("WARNING")[2], re.MULTILINE)
+    assert "WARNING" not in store.shell(command)
+    store.log_in()
+    store.wait_for_nodes(3)
+    assert store.shell(put) == "401"

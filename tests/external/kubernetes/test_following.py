@@ -1,14 +1,11 @@
 """The chart's continuous backup, with TLS, users and a key. The tests share one cluster, in this order."""
 
 import re
-import time
 
 import pytest
-from external.kubernetes.backup_jobs import backup_folder, backups_on_the_volume, run_job
+from external.kubernetes.backup_jobs import backup_folder, backups_on_the_volume, last_point_ms, run_job, wait_for_point
 from external.kubernetes.manual import GUIDE, RUNBOOKS, commands
 from external.kubernetes.places import LOGS
-
-from ringhold.api.backup.continuous.moments import time_text
 
 pytestmark = pytest.mark.in_order
 
@@ -19,21 +16,6 @@ VALUES = """
 settings: {partitions: 4}
 backup: {enabled: true, keySecret: backup-key, schedule: "@yearly", verifySchedule: "@yearly", follow: {every: 1s}}
 """
-
-
-def last_point_ms(store):
-    with store.client() as client:
-        points = client.admin.status(timeout=60).continuous_backup
-    return points.last_point_ms if points else 0
-
-
-def wait_for_point(store):
-    """Returns the time of one that has all writes so far. The very next one may have been taken before them."""
-    time_ms = time.time() * 1000
-    for _ in range(2):
-        store.plane.wait_until(lambda after=time_ms: last_point_ms(store) > after, "a point is stored", 240)
-        time_ms = last_point_ms(store)
-    return time_text(time_ms)
 
 
 @pytest.fixture(scope="module")
@@ -67,18 +49,6 @@ def test_jobs_run_on_the_machine_of_the_follower(store):
     assert machines == [machines[0]] * 3
 
 
-def test_undo_a_mistake(store):
-    """The runbook brings back a value that is only in a point, and leaves other keys alone."""
-    with store.client() as client:
-        client.set("price/tea", "4")
-        before = wait_for_point(store)
-        client.set("price/tea", "400")
-        wait_for_point(store)
-        store.shell(commands(RUNBOOKS, "Undo a mistake"), PREFIX="price/", TIME=before)
-        assert client.get("price/tea").value == b"4"
-    store.assert_has(store.acknowledged)
-
-
 def test_following_to_s3(store, s3_variables):
     """An upgrade that changes the destination replaces the follower."""
     (store.folder / "s3.env").write_text(s3_variables)
@@ -102,9 +72,3 @@ def test_a_replaced_cluster_is_followed_after_its_first_backup(store):
     assert last_point_ms(store) == 0
     store.shell(commands(RUNBOOKS, "Make the first backup"))
     wait_for_point(store)
-
-
-def test_stop_following(store):
-    """After the runbook the cluster has no last point, whose age would fire the alert."""
-    store.shell(commands(RUNBOOKS, "Stop the continuous backup"))
-    assert last_point_ms(store) == 0

@@ -105,10 +105,10 @@ def test_pods_are_the_seeds() -> None:
 
 
 def test_variables_of_the_arguments_are_set() -> None:
-    """Each $(NAME) in the arguments is an environment variable of the pod. The others are settings of the node."""
+    """Each $(NAME) in the arguments is an environment variable of the pod. The others are settings of Ringhold."""
     used = set(re.findall(r"\$\((\w+)\)", " ".join(container()["args"])))
     names = {variable["name"] for variable in container()["env"]}
-    assert names - used == {"RINGHOLD_PEERS_SERVICE", "RINGHOLD_HTTP_HOST_NAMES"}
+    assert names - used == {"RINGHOLD_PEERS_SERVICE", "RINGHOLD_HTTP_HOST_NAMES", "RINGHOLD_TOKEN"}
     assert used == {name for name in names if not name.startswith("RINGHOLD_")}
     assert resource("StatefulSet")["spec"]["template"]["spec"]["enableServiceLinks"] is False
 

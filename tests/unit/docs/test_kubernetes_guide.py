@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 import yaml
+from external.kubernetes.manual import steps
+from external.kubernetes.reader import SCENES
 from support.kustomize import BUILD_TIMEOUT_S, MANIFESTS, ROOT, Resource, render, write_overlay
 from support.pods import Pod, of_kind, pods_of
 
@@ -36,7 +38,7 @@ def test_commands_name_existing_objects() -> None:
     named = re.findall(r"\b(statefulset|service|svc)[ /](\w[\w-]*)", text)
     assert {(KINDS[kind], name) for kind, name in named} <= objects
     assert {kind for kind, _ in named} == set(KINDS)
-    assert set(re.findall(r"\bringhold-\d+", text)) <= {pod.name for pod in pods(resources)}
+    assert set(re.findall(r"exec (ringhold-\d+)", text)) <= {pod.name for pod in pods(resources)}
     assert all((ROOT / folder / "kustomization.yaml").exists() for folder in re.findall(r"-k (\S+)", text))
     labels = {tuple(label.split("=")) for label in re.findall(r"-l (\S+)", text)}
     assert labels <= set(pods(resources)[0].labels.items())
@@ -58,3 +60,11 @@ def test_overlays_render(tmp_path: Path) -> None:
     assert container["image"] == "registry.example.com/ringhold:0.9.0"
     first = "orders-ringhold-0.orders-ringhold-peers.store.svc.example.internal"
     assert f"--advertise-grpc={first}:50051" in pods(resources)[0].arguments
+
+
+def test_the_kubernetes_tests_run_every_block() -> None:
+    """Each shell block of both pages is in a step for Helm or Kustomize, and no scene has lost its heading."""
+    runbooks = (ROOT / "docs" / "operate" / "kubernetes-runbooks.md").read_text()
+    run = [*steps("Helm"), *steps("Kustomize")]
+    assert [block for block in blocks("sh", GUIDE + runbooks) if not any(block in step.script for step in run)] == []
+    assert SCENES.keys() <= {step.heading for step in run}

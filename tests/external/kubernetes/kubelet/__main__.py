@@ -25,12 +25,19 @@ async def main() -> None:
     def claim_changed(claim: dict, is_deleted: bool) -> None:
         group.create_task(machines.provision(api, claim, is_deleted))
 
+    def machine_changed(machine: dict, _: bool) -> None:
+        if not machines.is_on(machine):
+            for pod in pods.values():
+                if pod.sandbox.spec["nodeName"] == machine["metadata"]["name"]:
+                    group.create_task(pod.lose_power())
+
     await streams.serve(pods)
     async with asyncio.TaskGroup() as group:
         group.create_task(api.watch("secrets"))
         group.create_task(api.watch("configmaps"))
         group.create_task(api.watch("persistentvolumeclaims", claim_changed))
         group.create_task(api.watch("pods", pod_changed))
+        group.create_task(api.watch("nodes", machine_changed))
         await machines.register(api)
 
 

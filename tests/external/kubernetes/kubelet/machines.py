@@ -28,6 +28,10 @@ async def register(api: Api) -> None:
         await api.call("POST", "/api/v1/nodes", {"metadata": {"name": name, "labels": labels}, "status": status})
 
 
+def is_on(machine: dict) -> bool:
+    return any((each["type"], each["status"]) == ("Ready", "True") for each in machine["status"]["conditions"])
+
+
 async def provision(api: Api, claim: dict, is_deleted: bool) -> None:
     """Creates the volume of a claim when the scheduler has chosen a machine. It grows and ends with the claim."""
     metadata = claim["metadata"]

@@ -27,6 +27,7 @@ class Pod:
         assert not any("restartPolicy" in each.spec for each in self._init), "the stand-in has no sidecars"
         self.containers = {each.spec["name"]: each for each in (*self._init, *self._main)}
         self._phase = "Pending"
+        self._has_power = True
         self._conditions: dict[str, dict] = {}
         self._started_at = timestamp()
 
@@ -40,6 +41,15 @@ class Pod:
             for container in self.containers.values():
                 container.kill()
 
+    async def lose_power(self) -> None:
+        """The containers end without a word to their peers, and only a controller can remove the pod's object."""
+        if self._has_power and self._phase == "Running" and not self._deleted.done():
+            self._has_power = False
+            await self.sandbox.unplug()
+            self._deleted.set_result(0)
+            for container in self.containers.values():
+                container.kill()
+
     async def run(self) -> None:
         await self.sandbox.create()
         async with asyncio.TaskGroup() as group:
@@ -48,11 +58,14 @@ class Pod:
             for task in upkeep:
                 task.cancel()
         await self.sandbox.disconnect()
-        self._phase = "Succeeded" if has_succeeded else "Failed"
-        await self._report()
-        await self._deleted
-        options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.sandbox.uid}}
-        await self._api.call("DELETE", self._path, options, tolerate=GONE)
+        if self._has_power:
+            self._phase = "Succeeded" if has_succeeded else "Failed"
+            await self._report()
+            await self._deleted
+            options = {"gracePeriodSeconds": 0, "preconditions": {"uid": self.sandbox.uid}}
+            await self._api.call("DELETE", self._path, options, tolerate=GONE)
+        else:
+            await self._report()  # that it is not ready, as the node controller would
         await self._is_gone.wait()
         self.sandbox.remove()
 

@@ -56,6 +56,10 @@ class Sandbox:
             f"nameserver {DNS_IP}\nsearch {domain} svc.cluster.local cluster.local\noptions ndots:5\n"
         )
 
+    async def unplug(self) -> None:
+        """From now on, packets to and from the pod get lost."""
+        await shell(f"ip link set {self._link} down")
+
     async def disconnect(self) -> None:
         await shell(f"ip link delete {self._link}; umount {self.folder}/net")
 
