@@ -359,3 +359,62 @@ async def test_a_view_reports_the_unknown_fields_that_it_drops():
         with pytest.warns(RingholdWarning, match="reads but does not write"):
             await client.with_codec(Codec.json(hiding)).update("hiding", lambda _: hiding(secret="new"))
         assert (await client.get("hiding")).value == b"{}"
+
+
+def test_a_flat_record_takes_its_unknown_fields_into_a_new_outer_object():
+    first = {"text": "first", "previous": None, "tag": 1}
+    given = remembered(stored := json.dumps(first).encode(), draft := load_model(Draft, stored))
+    text = ModelWriter(Draft, "refuse").encode_over(stored, Draft(text="second", previous=draft), given)
+    assert json.loads(text) == {"text": "second", "previous": first, "tag": 1}
+
+
+class Team(BaseModel):
+    users: list[User]
+    lead: User | None = None
+
+
+async def pop_and_put_back(txn):
+    team = (await txn.get("1")).value
+    ann = team.users.pop(0)
+    txn.set("1", team)
+    bob = team.users.pop()
+    txn.set("1", team)
+    ann.name, team.users, team.lead = "Anne", [bob], ann
+    txn.set("1", team)
+
+
+async def pop_and_replace_the_lead(txn):
+    team = (await txn.get("1")).value
+    eve = team.users.pop()
+    txn.set("1", team)
+    team.lead = eve
+    txn.set("1", team)
+
+
+async def pop_and_delete(txn):
+    team = (await txn.get("1")).value
+    ann = team.users.pop()
+    txn.set("1", team)
+    txn.delete("1")
+    txn.set("1", team)
+    txn.set("1", Team(users=[ann]))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("function", "stored", "expected"),
+    [
+        (pop_and_put_back, {"users": [ANN, BOB]}, {"users": [BOB], "lead": ANN | {"name": "Anne"}}),
+        (pop_and_put_back, {"users": [ANN, EVE], "tag": 1}, {"users": [EVE], "lead": ANN | {"name": "Anne"}, "tag": 1}),
+        (pop_and_replace_the_lead, {"users": [EVE], "lead": ANN}, {"users": [], "lead": EVE}),
+        (pop_and_delete, {"users": [ANN]}, {"users": [{"name": "Ann", "city": "Rome"}], "lead": None}),
+    ],
+)
+@virtual_time
+async def test_an_object_that_a_transaction_removes_and_puts_back_has_its_own_fields(function, stored, expected):
+    async with client_of() as client:
+        documents = client.namespace("t/").with_codec("json")
+        for teams in client.collection(Team, prefix="t/"), client.namespace("t/").with_codec(Codec.json(Team)):
+            await documents.set("1", stored)
+            await teams.transaction(function)
+            assert (await documents.get("1")).value == expected

@@ -39,12 +39,32 @@ def encode_json(value: object, form: Callable[[object], Any] = stored_form) -> b
 def dumped_model(value: Any) -> Any:
     """The form of a value that msgspec does not know. pydantic is not imported: it is no dependency of the client."""
     if isinstance(value, date | time):  # a subclass, as pandas and pendulum have them
-        if (text := value.isoformat()) == "NaT":
-            raise ValueError("pandas.NaT has no form in JSON: use None for a missing value")
-        return text
+        refuse_nat(value)
+        return value.isoformat()
     if isinstance(value, type) or not hasattr(value, "model_dump"):
         return encodable_scalar(value)
-    return value.model_dump(mode="json", by_alias=True)
+    try:
+        return value.model_dump(mode="json", by_alias=True)
+    except (TypeError, ValueError):
+        refuse_nat(value)
+        raise
+
+
+def refuse_nat(value: Any) -> None:
+    """Raises ValueError if a value has `pandas.NaT` in it. pydantic's own error does not name the cause."""
+    waiting, seen = [value], {}
+    while waiting:
+        if id(each := waiting.pop()) in seen:
+            continue
+        seen[id(each)] = each
+        if isinstance(each, date) and each.isoformat() == "NaT":
+            raise ValueError("pandas.NaT has no form in JSON: use None for a missing value")
+        if isinstance(each, dict):
+            waiting += each.values()
+        elif isinstance(each, list | tuple | set | frozenset):
+            waiting += each
+        elif hasattr(type(each), "model_dump") or hasattr(type(each), "__dataclass_fields__"):
+            waiting += getattr(each, "__dict__", {}).values()
 
 
 def digits_of(name: str, number: object) -> str:

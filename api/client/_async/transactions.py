@@ -240,6 +240,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
             self._reads.write(whole_key, Delete(whole_key))
+            self._reads.given.pop(whole_key, None)  # a later `set` inherits nothing
 
     async def patch(
         self,

@@ -187,7 +187,8 @@ class View(Generic[Decoded]):
 
     def _remembered(self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()) -> "list[GivenObject]":
         """Returns what `_encoded` needs to recognize the parts of a value after the application has edited it."""
-        if self.codec.encode is not encode_json or (self.codec.decode is decode_json and not may_lose_digits(stored)):
+        is_lossless = self.codec.decode is decode_json and not earlier and not may_lose_digits(stored)
+        if self.codec.encode is not encode_json or is_lossless:
             return []
         from .._models.cached_strings import replace_cached_strings
         from .._models.object_snapshots import remembered
@@ -205,8 +206,8 @@ class View(Generic[Decoded]):
         if stored is None or self.codec.encode is not encode_json:
             return encoded
         try:
-            if encode_json(self.codec.decode(stored)) == stored:  # the usual case: decoding loses nothing
-                return encoded
+            if encode_json(self.codec.decode(stored)) == stored and not (given and given[0].removed):
+                return encoded  # the usual case: decoding loses nothing
             from .._models.view_writes import encoded_over  # most applications never need these modules
 
             return encoded_over(stored, value, encoded=encoded, decode=self.codec.decode, given=given)

@@ -26,7 +26,7 @@ def _replace(snapshot: Snapshot, *, is_within_pydantic: bool) -> None:
     is_within_pydantic = is_within_pydantic or is_pydantic(type(value))
     for each in snapshot.branches.values():
         _replace(each, is_within_pydantic=is_within_pydantic)
-    if not is_within_pydantic:
+    if not is_within_pydantic or not snapshot.members:
         return
     from pydantic_core import from_json
 

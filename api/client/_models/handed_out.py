@@ -26,6 +26,12 @@ class HandedOut:
         """The stored parts that were handed out as this very object. A validator may put one in several places."""
         return self._originals.get((id(new.value), new.path)) or self._originals.get((id(new.value), None), [])
 
+    def ids_of(self, old: WrittenPart) -> set[int]:
+        """The `id` of each object that was handed out for a stored part."""
+        if not self._given or is_singleton(old.value):
+            return set()
+        return {id(ours.value) for ours, _ in self._snapshots_of(old)}
+
     def has_other_depth(self, root: WrittenPart) -> bool:
         """Whether the new outermost object was given as an inner one, or contains the one that was outermost."""
         roots = {id(each.snapshot.value) for each in self._given}
@@ -81,10 +87,9 @@ class HandedOut:
         """The stored parts for each given object: by the path of their field, and all of them under None."""
         found: defaultdict[tuple[int, Any], list[WrittenPart]] = defaultdict(list)
         for old in self._old.containers():
-            if old.value is None or (isinstance(old.value, tuple | frozenset) and not old.value):
-                continue  # these are singletons
-            given = {id(ours.value) for ours, _ in self._snapshots_of(old)} if self._given else set()
-            for each in given | {id(old.value)}:  # a patch and a migration edit the second load itself
+            if is_singleton(old.value):
+                continue
+            for each in self.ids_of(old) | {id(old.value)}:  # a patch and a migration edit the second load itself
                 found[each, old.path].append(old)
                 found[each, None].append(old)
         return found
@@ -94,6 +99,10 @@ class HandedOut:
         """All values that were handed out, without those that the application has assigned since."""
         objects = (part for each in self._given for load in each.loads for part in load.walk())
         return {id(member) for each in objects for member in each.members.values()}
+
+
+def is_singleton(value: Any) -> bool:
+    return value is None or (isinstance(value, tuple | frozenset) and not value)
 
 
 def identities(value: Any, members: Mapping[Any, Any]) -> set[tuple[Any, int]]:

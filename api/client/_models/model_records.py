@@ -5,7 +5,7 @@ writes for the new one. What only the first has is unknown to the model. See doc
 """
 
 from collections.abc import Callable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple
 
 import msgspec
@@ -60,6 +60,7 @@ class LoadedRecord:
         self._load = load
         self._dump = dump
         self._given = given
+        self._removed = given[0].removed if given else {}
         self._stored_text = stored
         self._original = parsed(stored)
         self._stored = with_copied_objects(self._original)  # a patch removes fields from it, so it may not load
@@ -104,7 +105,7 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        if is_contained(self._stored, self._before):  # the usual case: loading loses nothing
+        if is_contained(self._stored, self._before) and not self._removed:  # the usual case: loading loses nothing
             return msgspec.json.encode(parsed(self._dump(value)))
         new = self._traced(value)
         overlay = self._overlay(spares=lambda path: True)  # first try: keep all
@@ -142,7 +143,8 @@ class LoadedRecord:
         """Returns the parts of a new object, each with the loaded part that it continues."""
         new = WrittenPart(document=parsed(self._dump(value)), value=value)
         if self._meant is None:
-            self._match(new)
+            self._match_returned(new)
+            self._match(self._old, new)
             self._meant = new
         elif new.document == self._meant.document:
             return self._meant
@@ -156,21 +158,38 @@ class LoadedRecord:
         self._source.trace(self._stored, old)
         return old
 
-    def _match(self, new: WrittenPart) -> None:
+    @cached_property
+    def _handed_out(self) -> HandedOut:
+        return HandedOut(stored=self._stored_text, old=self._old, given=self._given)
+
+    def _match_returned(self, new: WrittenPart) -> None:
+        """Matches the objects that an earlier `set` of the transaction has removed, with the record of that time."""
+        for part in reversed(new.containers()) if self._removed else ():
+            if id(part.value) in self._removed and not self._handed_out.originals(part):
+                self._doubts |= self._removed[id(part.value)](part)
+
+    def _match_again(self, old: WrittenPart, new: WrittenPart) -> dict[FieldPath, Doubt]:
+        """Matches an object that this write has removed and a later one puts back. Returns that write's doubts."""
+        self._doubts = {}
+        self._match(old, new)
+        return self._doubts
+
+    def _match(self, old: WrittenPart, new: WrittenPart) -> None:
         """Sets the origins in the object that the application means, and notes the doubts that matter."""
         matching = Matching(
-            handed_out=HandedOut(stored=self._stored_text, old=self._old, given=self._given),
-            generated_fields=self._generated_fields,
-            is_patch=self._is_patch,
+            handed_out=self._handed_out, generated_fields=lambda: self._generated, is_patch=self._is_patch
         )
-        matching.run(self._old, new)
+        matching.run(old, new)
+        for part in matching.removed:
+            self._removed |= dict.fromkeys(self._handed_out.ids_of(part), partial(self._match_again, part))
         for part, at_stake in matching.doubts():
             noted = self._doubts.get(part.path)
             if (noted is None or not noted.is_loss) and any(map(self._has_unknown, at_stake)):
                 is_loss = part.origin is None or not self._has_unknown(part.origin)
                 self._doubts[part.path] = Doubt(".".join(part.path), DROPPED if is_loss else KEPT, is_loss)
 
-    def _generated_fields(self) -> set[tuple[type, str]]:
+    @cached_property
+    def _generated(self) -> set[tuple[type, str]]:
         """The classes and names of the fields that get another value at each load, such as the current time."""
         again = parsed(self._read(self._stored_text))
         if again == self._before:

@@ -22,7 +22,7 @@ from msgspec import Raw
 from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
 
 from ..._internal.arguments import encodable_scalar
-from ..._internal.documents.json_values import dumped_model
+from ..._internal.documents.json_values import dumped_model, refuse_nat
 from ..._internal.values.paths import names_of
 from ...errors import format_key
 from .._core.value_codecs import validated_model
@@ -416,6 +416,7 @@ def unchecked_json(value: Any) -> bytes:
         try:
             return str(dump()).encode()
         except ValueError:  # only now, because a model may override the method without this parameter
+            refuse_nat(value)
             return str(dump(fallback=encodable_scalar)).encode()
     adopt_defaults(value)
     return msgspec.json.encode(value, enc_hook=encoded_by_hook)

@@ -44,22 +44,25 @@ class GivenObject(NamedTuple):
     """An object that the application has for the record with the text `stored`.
 
     `loads` has the record's objects as they were handed out. It differs from `snapshot` after a transaction's `set`.
+    `removed` has the objects that such a `set` has taken out of the record, by their `id`. If one is put back, its
+    function matches it with what was stored for it.
     """
 
     stored: bytes
     snapshot: Snapshot
     loads: Sequence[Snapshot]
+    removed: dict[int, Callable[[Any], Any]]
 
 
 def remembered(stored: bytes, value: Any, earlier: Sequence[GivenObject] = ()) -> list[GivenObject]:
     """Takes the snapshot of an object that was just loaded, or that the application has made of the `earlier` ones."""
-    if b"[" not in stored and stored.count(b"{") < 2:  # nothing in it can move
-        return []
+    is_flat = b"[" not in stored and stored.count(b"{") < 2  # it can only move as a whole, into a new object
     try:
-        snapshot = snapshot_of(value, set())
+        snapshot = Snapshot(value, {}, {}) if is_flat else snapshot_of(value, set())
     except RecursionError:  # it can still be read, and a write reports the problem
         return []
-    return [GivenObject(stored, snapshot, [load for each in earlier for load in each.loads] or [snapshot])]
+    loads = [load for each in earlier for load in each.loads] or [snapshot]
+    return [GivenObject(stored, snapshot, loads, earlier[0].removed if earlier else {})]
 
 
 def snapshot_of(value: Any, seen: set[int]) -> Snapshot:

@@ -40,6 +40,8 @@ class Matching:
         self._handed_out = handed_out
         self._generated_fields = generated_fields
         self._is_patch = is_patch
+        self.removed: list[WrittenPart] = []
+        """The stored objects and lists that nothing continues."""
         self._continued: set[WrittenPart] = set()
         self._predecessors: dict[WrittenPart, WrittenPart] = {}
         """For a new part, the stored one that had its field or position."""
@@ -55,19 +57,27 @@ class Matching:
         """Matches, each with a stored part that fits about as well."""
 
     def run(self, old: WrittenPart, new: WrittenPart) -> None:
+        """Matches a whole record, or a part that the application has put back."""
+        if new.parent or old.parent:
+            self._match_all(old, new)
+            return
         if old.is_stored_as_written or not may_continue(old, new):
             return
         is_flat = old.is_object and all(each.is_stored_as_written for each in old.parts.values() if each.is_container)
-        if is_flat and not self._handed_out.has_other_depth(new):
+        if is_flat and not new.origin and not self._handed_out.has_other_depth(new):
             self._match_flat(old, new)
-            return
+        else:
+            self._match_all(old, new)
+
+    def _match_all(self, old: WrittenPart, new: WrittenPart) -> None:
         news = new.containers()
         self._match_same_objects(news)
         if new.origin is None:  # the record keeps its unknown fields, even if the earlier object has moved into it
             self._link(old, new)
-        for origin, part in [(each.origin, each) for each in news if each.origin]:
+        for origin, part in [(each.origin, each) for each in news if each.origin in self._continued]:
             self._match_members(origin, part)
         self._match_by_rule(old.containers(), news)
+        self.removed = list(filter(self._is_unmatched, old.containers()))
 
     def doubts(self) -> Iterator[tuple[WrittenPart, list[WrittenPart]]]:
         """Yields the new parts that remain in doubt, each with the stored parts whose unknown fields depend on it."""
@@ -102,7 +112,8 @@ class Matching:
         """The common case, in which only the outermost object has something to keep."""
         self._link(old, new)
         for name in old.parts.keys() & new.parts.keys():
-            self._link(old.parts[name], new.parts[name])
+            if new.parts[name].origin is None:
+                self._link(old.parts[name], new.parts[name])
 
     # Step 1
 

@@ -1,13 +1,16 @@
 """No marker of a missing value becomes JSON text unnoticed. A filter for null would miss it, and it would sort last."""
 
 from dataclasses import make_dataclass
+from datetime import datetime
 from decimal import Decimal
 
 import numpy as np
 import pytest
+from pydantic import create_model
 
 from ringhold import RingholdWarning
 from ringhold.api.client._core.value_codecs import CODECS
+from ringhold.api.client._models.model_writes import ModelWriter
 
 encode = CODECS["json"].encode
 Row = make_dataclass("Row", ["it"])
@@ -29,3 +32,16 @@ def test_a_decimal_nan_gets_a_warning():
     with pytest.warns(RingholdWarning, match="use None"):
         assert encode([Decimal("NaN")]) == b'["NaN"]'
     assert encode([Decimal("1.50")]) == b'["1.50"]'
+
+
+@pytest.mark.long
+def test_nat_in_a_model_is_named_in_the_error():
+    import pandas as pd
+
+    visit = create_model("Visit", at=datetime)
+    log = create_model("Log", visits=list[visit])
+    row = make_dataclass("Row", [("at", datetime)])
+    for value in visit(at=pd.NaT), log(visits=[visit(at=pd.NaT)]), row(pd.NaT):
+        for write in encode, ModelWriter(type(value), "warn").encode:
+            with pytest.raises(ValueError, match=r"pandas\.NaT has no form in JSON: use None"):
+                write(value)
