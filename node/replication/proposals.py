@@ -44,7 +44,7 @@ from ..statemachine.records import RecordStateMachine
 from ..statemachine.steps import ENDING_KINDS
 from ..storage.checksums import Damaged
 from .additions import Preparer, begin_repair
-from .disk_admission import DiskAdmission, disk_full_error, must_fit_above_reserve
+from .disk_admission import DiskAdmission, disk_full_error, is_trial, must_fit_above_reserve
 from .holds import Holds
 from .leader_transfer import LeaderTransfers
 from .lock_queues import LockQueues
@@ -317,6 +317,8 @@ class Proposals:
         timeout_s: float,
     ) -> asyncio.Future[Applied]:
         """Propose a step of a transaction, or a command that may have to wait for one, once its keys are unlocked."""
+        if command.step is None and is_trial(command):  # it is never logged, and its whole request waits for the answer
+            return self._propose_unlocked(group, command, encoded, after)
         if command.step is not None and command.step_kind in ENDING_KINDS:
             self.preparations.dismiss(group, command.step.attempt)  # its earlier steps must not lock keys any more
         if command.step is not None and command.is_resolve:

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from ...api._internal.backoff import longest_pause_s, transfer_allowance_s
-from ...api._internal.wire.commands import PROVISIONAL_ANCHORS
+from ...api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..peers.exchange import RequestLost
@@ -75,8 +75,8 @@ class RetryPolicy:
 class Attempts:
     """The attempts of one operation. `command` is None for a read.
 
-    Only the outcome of a mutation can be unknown: reading and resolving can be repeated without effect. The router sets
-    `target`, the node that the current attempt goes to.
+    Only the outcome of a mutation can be unknown: reads, resolutions and trials (disk_trials.py) can be repeated
+    without effect. The router sets `target`, the node that the current attempt goes to.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class Attempts:
         self._deadline = deadline
         self._command = command
         self._is_resolve = command is not None and command.is_resolve
-        self._is_mutation = command is not None and not command.is_resolve
+        self._is_mutation = command is not None and not command.is_resolve and command.anchor_ms != ANCHOR_WANTED
         self._failures = 0
         self._unanswered = 0
         self._lost_replicas = LostReplicas(policy.clock, leader_cache)

@@ -4,9 +4,9 @@ import asyncio
 from dataclasses import replace
 
 import pytest
-from support.small_cluster import PARTITIONS, REQUEST_LOST, small_cluster
-from support.transacting import declare, value
-from support.virtual_time import pass_time, virtual_time
+from support.small_cluster import PARTITIONS, REPLY_LOST, REQUEST_LOST, small_cluster
+from support.transacting import declare, lose, states, transact, value
+from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import Reason
@@ -24,9 +24,9 @@ def users(keys):
     return [{"set": {"key": key, "value": b'{"e": "%b"}' % key}} for key in keys]
 
 
-async def send(cluster, operations, through="a"):
+async def send(cluster, operations, through="a", within_s=10):
     request = kv_pb2.BatchRequest(operations=operations, request_id=b"id")
-    return (await cluster.nodes[through].gateway.batch(request, cluster.deadline)).results
+    return (await cluster.nodes[through].gateway.batch(request, cluster.clock.now() + within_s)).results
 
 
 def long_keys(cluster, node_id):
@@ -97,3 +97,39 @@ async def test_the_commands_under_one_id_have_one_anchor_although_they_run_at_di
         for each in operations:
             each["set"]["anchor"] = ANCHOR_WANTED
         assert len({each.error.metadata["anchor"] for each in await send(cluster, operations)}) == 1
+
+
+def fill_disk(cluster, node_id):
+    cluster.nodes[node_id].replication._support.is_disk_full = True
+
+
+@virtual_time
+async def test_at_a_full_disk_a_locked_key_fails_only_its_own_command():
+    """The commands get their notes after all trials have ended, so a trial must not wait for a lock."""
+    async with small_cluster() as cluster:
+        *free, locked = keys = long_keys(cluster, "c")
+        await cluster.store(*(kv_pb2.SetRequest(key=key) for key in keys))
+        lose(cluster, "decide", REQUEST_LOST)
+        locking = asyncio.create_task(transact(cluster, then=users([cluster.key_at("b"), locked])))
+        await eventually(lambda: any(each.prepared_parts for each in states(cluster)))
+        fill_disk(cluster, "c")
+        results = await send(cluster, [{"delete": {"key": key}} for key in keys], through="c", within_s=0.5)
+        assert [each.delete.existed for each in results] == [True] * len(free) + [False]
+        locking.cancel()
+
+
+@virtual_time
+async def test_a_trial_that_is_lost_leaves_no_doubt():
+    """In doubt, the router would repeat a refused trial until the deadline, and leave the deletes no time."""
+    async with small_cluster() as cluster:
+        first, *stored = long_keys(cluster, "c")
+        await cluster.store(*(kv_pb2.SetRequest(key=key) for key in stored))
+        fill_disk(cluster, "c")
+        await eventually(lambda: cluster.nodes["a"].router.proposals.is_any_disk_full)
+        faults = iter([REPLY_LOST])
+        cluster.request_faults = lambda _, __, request: next(faults, None) if request.HasField("propose") else None
+        began_at = cluster.clock.now()
+        *refused, last = await send(cluster, [*users([first]), *({"delete": {"key": key}} for key in stored)])
+        assert {each.error.reason for each in refused} == {Reason.DISK_FULL}
+        assert last.delete.existed
+        assert cluster.clock.now() - began_at < 5
