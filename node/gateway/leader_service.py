@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.errors import RingholdError
 from ...api.limits import Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadReply, Reply, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, ReadReply, Reply, Request
 from ...ring.topology import SYSTEM_GROUP
 from ..peers.exchange import RequestLost, Respond
 from ..peers.packed_calls import PackedAnswer, PackedRow
@@ -282,13 +282,17 @@ class LeaderService:
         request = sent.query
         spec = decode_query(request)
         query = self._queries.query_stale if request.stale else self._queries.query
+        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
+        if request.sort.sort_id:  # so that the reply "still sorting" arrives before the gateway gives up
+            timeout_s /= 2
+        # If some groups have another leader, the request waits for the answer. Only that tells the gateway which ones.
+        is_polled = self._may_be_asked_again(request)
+        if is_polled:
+            timeout_s = min(timeout_s, SORT_POLL_S)
         try:
-            timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
-            if request.sort.sort_id:  # so that the reply "still sorting" arrives before the gateway gives up
-                timeout_s = min(timeout_s / 2, SORT_POLL_S)
             answer = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
-            if request.sort.sort_id and (request.stale or all(map(self._groups.is_leader, request.groups))):
+            if is_polled or self._may_be_asked_again(request):
                 return Reply(query=encode_still_sorting())
             raise RequestLost("the query did not end in time") from error
         except ReadStopped:
@@ -297,6 +301,10 @@ class LeaderService:
             return Reply(query=encode_catalog(differs))
         leader_hints = [self._groups.leader_hint(group)[0] or "" for group in answer.refused]
         return Reply(query=encode_answer(answer, leader_hints, request))
+
+    def _may_be_asked_again(self, request: QueryRequest) -> bool:
+        """Whether the request is a sort that can outlast it, and this node can answer for all of its groups."""
+        return bool(request.sort.sort_id) and (request.stale or all(map(self._groups.is_leader, request.groups)))
 
 
 def reply_when_done(sent: Request, outcomes: list[asyncio.Future[Applied]], respond: Respond, timeout_s: float) -> None:

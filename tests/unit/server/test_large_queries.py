@@ -20,12 +20,14 @@ from support.virtual_time import end_tasks, pass_time, virtual_time
 from ringhold.api.errors import error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.node.gateway import leader_service
 from ringhold.node.query import large_queries
 from ringhold.node.query.leader import large_reads, local_query
 from ringhold.node.runtime import slices
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.server.admission.admission import Admission
 from ringhold.node.server.methods import KV, METHODS, QUERIES
+from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -272,3 +274,17 @@ async def test_the_work_for_a_caller_that_has_gone_stops_within_half_a_second(no
         await pass_time(3)
         assert shop.slices == slices_so_far < 70
         assert shop.is_idle()
+
+
+@virtual_time
+async def test_a_long_sort_with_one_outdated_leader_repeats_no_work(monkeypatch):
+    """Node "b" is asked for a group of "c" as well. It must not give up its own groups at the first poll."""
+    monkeypatch.setattr(leader_service, "SORT_POLL_S", 10 * SLICE_S)
+    async with shop_of("abc", monkeypatch) as shop:
+        gateway, cache = shop.cluster.nodes["a"].gateway, shop.cluster.nodes["a"].leader_cache
+        expected = await gateway.query(sort()[1], shop.cluster.deadline)
+        slices_alone, shop.slices = shop.slices, 0
+        moved = group_of_partition(shop.cluster.partitions_of("c")[0])
+        cache.follow_redirect(moved, "b", cache.get(moved).term, now())
+        assert (await gateway.query(sort()[1], shop.cluster.deadline)).records == expected.records
+        assert shop.slices <= slices_alone + 2
