@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from support.scrapes import samples_of
 from support.simulated_cluster import cluster, put, value_of
+from support.stopped_nodes import known_topology
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.cli.views.cluster import notes
@@ -64,5 +65,6 @@ async def test_a_part_is_shown_until_its_home_answers() -> None:
 
 def test_an_earlier_release_reports_no_transactions() -> None:
     """Its status has none, instead of zeros."""
-    node = encode_node_status(ClusterReport(None, {"old": DescribeReply()}, ()), cluster_pb2.Node(id="old", name="old"))
+    report = ClusterReport(known_topology(), {"old": DescribeReply()}, ())
+    node = encode_node_status(report, cluster_pb2.Node(id="old", name="old"))
     assert cluster_transactions(result_of(ClusterStatus, cluster_pb2.StatusResponse(nodes=[node]))) is None
