@@ -135,9 +135,12 @@ def test_a_pod_that_cannot_reach_the_api_server_is_replaced(store):
 
 
 def begin_to_leave_beside_a_dead_pod(store):
-    """Returns the ID of ringhold-3, whose decommission can't end because only two other nodes run."""
+    """Returns the ID of ringhold-3, whose decommission can't end because a replica must move to the dead pod."""
     store.scale(4)
-    strand(store, "ringhold-0")
+    with store.client() as client:
+        holders = next(each.replicas for each in client.admin.topology().partitions if "ringhold-3" in each.replicas)
+    (target,) = store.pods().keys() - set(holders)
+    strand(store, target)
     store.shell("kubectl scale statefulset ringhold --replicas=3")
     store.plane.wait_until(lambda: "node_decommissioning" in store.log("ringhold-3"), "ringhold-3 leaves")
     return store.uids()["ringhold-3"]
