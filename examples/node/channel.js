@@ -24,6 +24,7 @@ export function connect(endpoints) {
     // gRPC retries only what fits in both buffers. The largest request has 4 MiB, plus its framing.
     "grpc.per_rpc_retry_buffer_size": 5 << 20,
     "grpc.retry_buffer_size": Number.MAX_SAFE_INTEGER,
+    "grpc.use_local_subchannel_pool": 1, // otherwise, a burst on another channel would fill its connections
     // Use keepalive only with retries: a ping fails the calls on a connection that a node is closing.
     "grpc.keepalive_time_ms": 10_000,
     "grpc.keepalive_timeout_ms": 3_000,

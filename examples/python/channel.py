@@ -21,6 +21,7 @@ def _options() -> list[tuple[str, Any]]:
         ("grpc.service_config_disable_resolution", 1),  # a config from DNS must not replace this one
         # gRPC retries only what fits in this buffer. The largest request has 4 MiB, plus its headers.
         ("grpc.per_rpc_retry_buffer_size", 5 << 20),
+        ("grpc.use_local_subchannel_pool", 1),  # otherwise, a burst on another channel would fill its connections
         ("grpc.keepalive_time_ms", 10_000),
         ("grpc.keepalive_timeout_ms", 3_000),
         ("grpc.http2.ping_timeout_ms", 3_000),

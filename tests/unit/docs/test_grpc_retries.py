@@ -80,6 +80,7 @@ class RefusesOnce(grpc.GenericRpcHandler):
 
     def __init__(self) -> None:
         self.target = ""
+        self.peers: set[str] = set()
         self.ids: dict[bytes, list[list[str]]] = defaultdict(list)
 
     def service(self, call: grpc.HandlerCallDetails) -> grpc.RpcMethodHandler | None:
@@ -88,6 +89,7 @@ class RefusesOnce(grpc.GenericRpcHandler):
         return grpc.unary_unary_rpc_method_handler(self._set) if call.method == SET else None
 
     def _set(self, request: bytes, context: grpc.ServicerContext) -> bytes:
+        self.peers.add(context.peer())
         self.ids[request].append([value for name, value in context.invocation_metadata() if name == HEADER])
         if len(self.ids[request]) == 1:
             context.set_trailing_metadata([("grpc-retry-pushback-ms", "1")])  # after 0, grpcio never retries
@@ -121,6 +123,15 @@ def test_each_call_of_the_python_channel_has_one_id(server: RefusesOnce) -> None
         write(b"own", metadata=[(HEADER, "00ff")], timeout=60)
         assert list(channel.stream_stream(WATCH)(iter([b"a", b"b"]), timeout=60)) == [b"a", b"b"]
     server.check_ids(calls=3)
+
+
+def test_two_python_channels_share_no_connection(server: RefusesOnce) -> None:
+    """Otherwise, a burst on one would take all streams, and the calls of the other would wait behind it."""
+    open_channel = runpy.run_path(str(PYTHON_CHANNEL))["open_channel"]
+    with open_channel(server.target) as ordinary, open_channel(server.target) as for_bursts:
+        ordinary.unary_unary(SET)(b"one", timeout=60)
+        for_bursts.unary_unary(SET)(b"two", timeout=60)
+    assert len(server.peers) == 2
 
 
 async def test_each_call_of_the_asyncio_channel_has_one_id(server: RefusesOnce) -> None:
