@@ -4,9 +4,10 @@ import copy
 import json
 from collections import Counter, deque
 from dataclasses import dataclass, make_dataclass, replace
-from datetime import datetime
+from datetime import date, datetime
 from itertools import count
 from typing import Annotated, Any, Literal
+from uuid import UUID, uuid4
 
 import attrs
 import pytest
@@ -197,6 +198,49 @@ def test_copies_whose_numbers_come_to_equal_their_neighbours_stay_in_place():
     with pytest.warns(RingholdWarning, match=r"it keeps|dropped"):
         found = updated(model, steps, lambda _: [step("stir", 12), step("stir", 13)])
     assert [each.get("tag") for each in found] == [2, None]
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored", "shifted"),
+    [
+        (date, ["2027-01-01", "2027-01-02"], [date(2027, 1, 2), date(2027, 1, 3)]),
+        (float, [1.5, 3.0], [3.0, 6.0]),
+    ],
+)
+def test_dates_that_all_shift_and_numbers_that_all_double_are_reported(kind, stored, shifted):
+    """Another field tells such an edit from a window that slides on, and so do the given objects."""
+    entry = make_dataclass("Entry", [("at", kind), ("count", int)])
+    model, entries = holding(list[entry]), [{"at": at, "count": 1, "tag": tag} for tag, at in enumerate(stored)]
+
+    def tags(change):
+        return [each.get("tag") for each in updated(model, entries, change)]
+
+    with pytest.warns(RingholdWarning, match="it keeps"):
+        tags(lambda _: [entry(each, 1) for each in shifted])
+    assert tags(lambda found: [found[1], entry(shifted[1], 1)]) == [1, None]
+    assert tags(lambda _: [entry(shifted[0], 1), entry(shifted[1], 7)]) == [1, None]
+
+
+def test_copies_that_differ_only_in_a_generated_value_are_told_apart():
+    ticket = create_model("Ticket", seat=str, id=(UUID, Field(default_factory=uuid4)))
+    tickets = [{"seat": "any", "tag": each} for each in (1, 2)]
+    found = updated(holding(list[ticket]), tickets, lambda found: copy.deepcopy(found)[::-1])
+    assert [each["tag"] for each in found] == [2, 1]
+
+
+def test_a_copy_that_outlives_its_owner_is_reported():
+    desk = create_model("Desk", id=int, user=User | None)
+    desks = [{"id": 1, "user": ANN}, {"id": 2, "user": None}]
+    with pytest.warns(RingholdWarning, match="dropped"):
+        updated(holding(list[desk]), desks, lambda found: [desk(id=2, user=found[0].user.model_copy())])
+
+
+@pytest.mark.parametrize(("kind", "value"), [(str, "pen"), (float, 1.5)])
+def test_a_copy_with_another_id_is_reported(kind, value):
+    item = make_dataclass("Item", [("id", int), ("it", kind), ("count", int)])
+    changes = {"id": 2, "count": 5} if kind is str else {"id": 2}
+    with pytest.warns(RingholdWarning, match="dropped"):
+        updated(holding(item), {"id": 1, "it": value, "count": 1, "tag": 1}, lambda found: replace(found, **changes))
 
 
 def test_a_node_of_a_tree_is_recognized_at_another_depth():

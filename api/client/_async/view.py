@@ -207,7 +207,7 @@ class AsyncView(Generic[Decoded]):
         try:
             if encode_json(self.codec.decode(stored)) == stored and not (given and given[0].removed):
                 return encoded  # the usual case: decoding loses nothing
-            from .._models.view_writes import encoded_over  # most applications never need these modules
+            from .._models.model_writes import encoded_over  # most applications never need these modules
 
             return encoded_over(stored, value, encoded=encoded, decode=self.codec.decode, given=given)
         except (ValueError, LookupError, TypeError, AttributeError, RecursionError):

@@ -1,7 +1,10 @@
 """The rule that tells whether a new object continues a stored one, as docs/guide/schema-migrations.md states it.
 
 An edited copy and a replacement can be the same data, so the rule aims to be right wherever the data decides, and never
-silent where it is in doubt. `judge` tries its steps in order. part_origins.py applies it to the likeliest pairs first.
+silent where it is in doubt. `by_steps` tries the guide's five steps in order.
+
+The steps tell whether a pair fits. Its *points* only tell which pair part_origins.py judges first, and so which wins if
+several fit: an ID counts as two equal values, a key as one and a half, and a position in a list only breaks ties.
 """
 
 from dataclasses import dataclass
@@ -38,6 +41,10 @@ class Verdict(Enum):
     """Like UNCLEAR, but the two are so alike that neither can have a worse match."""
     DIFFERENT = auto()
 
+    @property
+    def fits(self) -> bool:
+        return self in (Verdict.SAME, Verdict.PROBABLY_SAME)
+
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class Pair:
@@ -67,19 +74,21 @@ class Pair:
         return 2 * self.equal > self.values
 
     @property
-    def may_have_other_key(self) -> bool:
-        """Whether a later field may be the true key, as `title` after `state`."""
-        is_in_position = self.place is Place.SAME_POSITION
-        return self.has_key is False and is_in_position and self.has_own_text and 2 * self.equal >= self.values
-
-    @property
     def points(self) -> int:
         """If several pairs fit, the one with the most points wins."""
-        has_key = bool(self.has_key) or self.may_have_other_key or (self.is_copy and self.has_key is False)
+        has_key = bool(self.has_key) or (self.is_copy and self.has_key is False)
         return VALUE_POINTS * self.equal + ID_POINTS * bool(self.has_id) + KEY_POINTS * has_key + self.place
 
 
-def judge(pair: Pair) -> Verdict:
+def judge(pair: Pair, *, unmatched_owners: int) -> Verdict:
+    """Unless it has an ID, an object in a field comes and goes with its *owner*, the object that has the field."""
+    verdict = by_steps(pair)
+    if not unmatched_owners or pair.has_id:
+        return verdict
+    return Verdict.UNCLEAR if unmatched_owners == 1 and verdict is Verdict.SAME else Verdict.DIFFERENT
+
+
+def by_steps(pair: Pair) -> Verdict:
     for step in same_id, equal_or_same_key, most_values, same_field, copy_in_place:
         if verdict := step(pair):
             return verdict
@@ -125,8 +134,6 @@ def copy_in_place(pair: Pair) -> Verdict | None:
 
 def remaining_doubt(pair: Pair) -> Verdict:
     """Tells an evidently new element from one that may be an edited copy."""
-    if pair.may_have_other_key:
-        return Verdict.RIVAL
     may_be_rewritten = pair.has_key is None or 2 * pair.equal >= pair.values or pair.values == 1
     if pair.has_most_values or (pair.place >= Place.SAME_GAP and may_be_rewritten):
         return Verdict.UNCLEAR

@@ -17,6 +17,7 @@ from .model_objects import is_same
 from .models import ModelField, parsed, unchecked_json
 from .object_snapshots import GivenObject
 from .part_origins import Matching
+from .stored_classes import Contents
 from .trial_loads import TrialLoads, json_differences
 from .written_parts import FieldPath, SourceDocument, WrittenPart, stored_keys
 
@@ -143,8 +144,7 @@ class LoadedRecord:
         """Returns the parts of a new object, each with the loaded part that it continues."""
         new = WrittenPart(document=parsed(self._dump(value)), value=value)
         if self._meant is None:
-            self._match_returned(new)
-            self._match(self._old, new)
+            self._match(new)
             self._meant = new
         elif new.document == self._meant.document:
             return self._meant
@@ -171,25 +171,36 @@ class LoadedRecord:
     def _match_again(self, old: WrittenPart, new: WrittenPart) -> dict[FieldPath, Doubt]:
         """Matches an object that this write has removed and a later one puts back. Returns that write's doubts."""
         self._doubts = {}
-        self._match(old, new)
+        matching = self._matching()
+        matching.match_all(old, new)
+        self._note_doubts(matching)
         return self._doubts
 
-    def _match(self, old: WrittenPart, new: WrittenPart) -> None:
-        """Sets the origins in the object that the application means, and notes the doubts that matter."""
-        matching = Matching(
-            handed_out=self._handed_out, generated_fields=lambda: self._generated, is_patch=self._is_patch
-        )
-        matching.run(old, new)
+    def _match(self, new: WrittenPart) -> None:
+        """Sets the origins in the object that the application means."""
+        self._match_returned(new)
+        matching = self._matching()
+        matching.match_record(self._old, new)
+        self._note_doubts(matching)
         for part in matching.removed:
             self._removed |= dict.fromkeys(self._handed_out.ids_of(part), partial(self._match_again, part))
-        for part, at_stake in matching.doubts():
+
+    def _matching(self) -> Matching:
+        return Matching(handed_out=self._handed_out, contents=self._contents, is_patch=self._is_patch)
+
+    def _note_doubts(self, matching: Matching) -> None:
+        """Only the doubts matter on which unknown fields depend."""
+        for part, at_stake in matching.doubts.remaining():
             noted = self._doubts.get(part.path)
             if (noted is None or not noted.is_loss) and any(map(self._has_unknown, at_stake)):
                 is_loss = part.origin is None or not self._has_unknown(part.origin)
                 self._doubts[part.path] = Doubt(".".join(part.path), DROPPED if is_loss else KEPT, is_loss)
 
     @cached_property
-    def _generated(self) -> set[tuple[type, str]]:
+    def _contents(self) -> Contents:
+        return Contents(self._generated_fields)
+
+    def _generated_fields(self) -> set[tuple[type, str]]:
         """The classes and names of the fields that get another value at each load, such as the current time."""
         again = parsed(self._read(self._stored_text))
         if again == self._before:

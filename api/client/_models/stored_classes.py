@@ -1,10 +1,15 @@
 """Compares new objects with the stored objects of their class, and so gives matching_rule.py its facts."""
 
+import inspect
 from collections import Counter, defaultdict
-from collections.abc import Callable, Hashable, Iterator, Sequence
+from collections.abc import Callable, Container, Hashable, Iterator, Sequence
+from functools import cached_property
 from typing import Any, TypeAlias
 from uuid import UUID
 
+from msgspec.json import encode
+
+from .array_matching import grouped
 from .matching_rule import Pair, Place
 from .written_parts import WrittenPart
 
@@ -18,6 +23,33 @@ ID_NAMES = ("id", "_id")
 
 HOLDERS_MAX = 12
 """A value that more of the unmatched objects have suggests none of them. That keeps the cost linear."""
+
+
+class Contents:
+    """Compares parts without the values that the model generates at each load, such as the current time.
+
+    `generated_fields` returns their classes and names. It costs a load, so it is called only when it is needed.
+    """
+
+    def __init__(self, generated_fields: Callable[[], set[tuple[type, str]]]) -> None:
+        self._generated_fields = generated_fields
+
+    @cached_property
+    def generated(self) -> set[tuple[type, str]]:
+        return self._generated_fields()
+
+    def of(self, part: WrittenPart) -> bytes | None:
+        """The JSON of a part without the values that the model generates. None if it is such a value."""
+        if (part.is_element and not part.is_container) or not self.generated:
+            return encode(part.document)
+        return None if self._is_generated(part) else encode(self._without_generated(part))
+
+    def _without_generated(self, part: WrittenPart) -> Any:
+        members = {name: self._without_generated(it) for name, it in part.parts.items() if not self._is_generated(it)}
+        return members if part.is_object else list(members.values()) or part.document
+
+    def _is_generated(self, part: WrittenPart) -> bool:
+        return part.parent is not None and (part.parent.kind, part.name) in self.generated
 
 
 class StoredClass:
@@ -115,6 +147,60 @@ class StoredClass:
 
     def _is_id(self, old: WrittenPart, name: Any) -> bool:
         return is_named_id(old.parts[name]) and self._counts_by_parent[old.parent, name, self._values[old][name]] < 2
+
+
+def classes_in_order(
+    olds: list[WrittenPart],
+    news: list[WrittenPart],
+    is_unmatched: Callable[[WrittenPart], bool],
+    class_of: Callable[[list[WrittenPart]], StoredClass],
+) -> Iterator[tuple[StoredClass, list[WrittenPart], list[WrittenPart]]]:
+    """Yields each class with its unmatched stored and new objects, from the outside in. The caller matches them."""
+    stored = grouped({each: each.kind for each in olds})
+    classes: dict[Any, StoredClass] = {}
+    olds, news = (list(filter(may_move_alone, it)) for it in (olds, news))
+    waiting = set(filter(is_unmatched, (*olds, *news)))
+
+    def by_kind(parts: list[WrittenPart]) -> dict[Any, list[WrittenPart]]:
+        return grouped({it: stored_kind(it, stored) for it in parts if is_unmatched(it) and it not in waiting})
+
+    while waiting:
+        ready = outermost(waiting, stored)
+        waiting -= ready
+        old_groups, new_groups = by_kind(olds), by_kind(news)
+        for kind in {stored_kind(each, stored) for each in ready} & old_groups.keys() & new_groups.keys():
+            if kind not in classes:
+                classes[kind] = class_of(stored[kind])
+            yield classes[kind], old_groups[kind], new_groups[kind]
+        waiting = set(filter(is_unmatched, waiting))
+
+
+def outermost(waiting: set[WrittenPart], stored: Container[Any]) -> set[WrittenPart]:
+    """The parts to match next. A class waits for those around its objects, which tell where these objects were."""
+    inner = {each for each in waiting if not waiting.isdisjoint(ancestors(each))}
+    later = {stored_kind(each, stored) for each in inner}
+    whole_classes = {each for each in waiting if stored_kind(each, stored) not in later}
+    return whole_classes or waiting - inner  # a class that contains itself is matched level by level
+
+
+def ancestors(part: WrittenPart) -> Iterator[WrittenPart]:
+    while part.parent:
+        part = part.parent
+        yield part
+
+
+def may_move_alone(part: WrittenPart) -> bool:
+    """A list in a field belongs to the object that has the field."""
+    return part.is_object or (part.parent is not None and not part.parent.has_fields)
+
+
+def stored_kind(part: WrittenPart, stored: Container[Any]) -> Any:
+    """The class whose stored objects a part may continue. The model converts a dictionary that stands for an object."""
+    siblings = part.parent.origin.parts if part.kind is dict and part.parent and part.parent.origin else {}
+    sibling = siblings.get(part.name) or (siblings.get(0) if part.is_element else None)
+    if sibling and sibling.has_fields and not part.is_dictionary:
+        return sibling.kind
+    return next((each for each in inspect.getmro(part.kind) if each in stored), None)
 
 
 def is_kept(field: WrittenPart, shared: frozenset[Hashable], stored: frozenset[Hashable]) -> bool:
