@@ -462,3 +462,30 @@ async def test_an_object_that_a_transaction_removes_and_puts_back_has_its_own_fi
             await documents.set("1", stored)
             await teams.transaction(function)
             assert (await documents.get("1")).value == expected
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"users": []}, {"users": [ANN], "lead": BOB}),
+        ({"users": [], "lead": None}, {"users": [ANN], "lead": BOB}),
+        ({"lead": {"admin": True, "city": "Oslo"}}, {"users": [ANN], "lead": BOB | {"admin": True}}),
+        ({"users": [], "lead": {"admin": None}}, {"users": [ANN], "lead": {"name": "Bob", "city": "Bern"}}),
+    ],
+)
+@virtual_time
+async def test_an_object_that_a_patch_has_removed_returns_with_its_fields(changes, expected):
+    """One that is still there has those that the patch has left it."""
+    async with client_of() as client:
+        documents = client.namespace("t/").with_codec("json")
+
+        async def patch_and_set(txn):
+            team = (await txn.get("1")).value
+            await txn.of(documents).patch("1", changes)
+            txn.set("1", team)
+
+        for teams in client.collection(Team, prefix="t/"), client.namespace("t/").with_codec(Codec.json(Team)):
+            await documents.set("1", {"users": [ANN], "lead": BOB})
+            await teams.transaction(patch_and_set)
+            assert (await documents.get("1")).value == expected

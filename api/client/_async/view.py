@@ -205,8 +205,9 @@ class AsyncView(Generic[Decoded]):
         if stored is None or self.codec.encode is not encode_json:
             return encoded
         try:
-            if encode_json(self.codec.decode(stored)) == stored and not (given and given[0].removed):
-                return encoded  # the usual case: decoding loses nothing
+            is_lossless = encode_json(self.codec.decode(stored)) == stored
+            if is_lossless and not any(each.may_exceed(stored) for each in given):  # the usual case
+                return encoded
             from .._models.model_writes import encoded_over  # most applications never need these modules
 
             return encoded_over(stored, value, encoded=encoded, decode=self.codec.decode, given=given)

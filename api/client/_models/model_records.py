@@ -106,7 +106,8 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        if is_contained(self._stored, self._before) and not self._removed:  # the usual case: loading loses nothing
+        may_return = any(each.may_exceed(self._stored_text) for each in self._given)
+        if is_contained(self._stored, self._before) and not may_return:  # the usual case: loading loses nothing
             return msgspec.json.encode(parsed(self._dump(value)))
         new = self._traced(value)
         overlay = self._overlay(spares=lambda path: True)  # first try: keep all
@@ -168,8 +169,24 @@ class LoadedRecord:
             if id(part.value) in self._removed and not self._handed_out.originals(part):
                 self._doubts |= self._removed[id(part.value)](part)
 
+    def _before_patches(self) -> list["LoadedRecord"]:
+        """The states in which the application has received the record before a patch, if they had something to keep."""
+        given = (each for each in self._given if type(each.snapshot.value) is type(self.value))
+        patched = (each for each in given if each.stored != self._stored_text)
+        records = (LoadedRecord(stored=it.stored, load=self._load, dump=self._dump, given=[it]) for it in patched)
+        return [each for each in records if not is_contained(each._stored, each._before)]
+
+    def _match_leftovers(self, new: WrittenPart) -> dict[FieldPath, Doubt]:
+        """Matches the objects of this record that a patch has removed and a later write puts back."""
+        doubts: dict[FieldPath, Doubt] = {}
+        for part in new.containers():
+            is_left = part.origin is None or not part.origin.is_container  # it may take the place of a null
+            if is_left and len(originals := self._handed_out.originals(part)) == 1:
+                doubts |= self._match_again(originals[0], part)
+        return doubts
+
     def _match_again(self, old: WrittenPart, new: WrittenPart) -> dict[FieldPath, Doubt]:
-        """Matches an object that this write has removed and a later one puts back. Returns that write's doubts."""
+        """Matches an object that has left this record, for the write that puts it back. Returns that write's doubts."""
         self._doubts = {}
         matching = self._matching()
         matching.match_all(old, new)
@@ -180,7 +197,12 @@ class LoadedRecord:
         """Sets the origins in the object that the application means."""
         self._match_returned(new)
         matching = self._matching()
-        matching.match_record(self._old, new)
+        if unpatched := self._before_patches():
+            matching.match_all(self._old, new)
+        else:
+            matching.match_record(self._old, new)
+        for record in unpatched:
+            self._doubts |= record._match_leftovers(new)
         self._note_doubts(matching)
         for part in matching.removed:
             self._removed |= dict.fromkeys(self._handed_out.ids_of(part), partial(self._match_again, part))

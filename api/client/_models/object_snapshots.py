@@ -53,6 +53,10 @@ class GivenObject(NamedTuple):
     loads: Sequence[Snapshot]
     removed: dict[int, Callable[[Any], Any]]
 
+    def may_exceed(self, stored: bytes) -> bool:
+        """Whether the application may hold objects that a `set` or a `patch` has since taken out of the record."""
+        return bool(self.removed) or self.stored != stored
+
 
 def remembered(stored: bytes, value: Any, earlier: Sequence[GivenObject] = ()) -> list[GivenObject]:
     """Takes the snapshot of an object that was just loaded, or that the application has made of the `earlier` ones."""
