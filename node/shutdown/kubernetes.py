@@ -197,7 +197,8 @@ class KubernetesPolicy:
     * When a namespace is deleted, its StatefulSet stays unchanged until the pods are gone. So the pod asks for the
       namespace too.
     * A StatefulSet that has vanished may have been deleted with `--cascade=orphan`, to be created again. Then its pods
-      keep running, and a pod that is scaling away must finish moving its data. So it goes on until they have stopped.
+      keep running, so a pod must go on moving its data or serving their quorums, until they have stopped. An uninstall
+      also deletes the account, which ends a wait for the quorums, so that waiting pods do not wait for each other.
 
     `node` is the name of this node, and `live_peers` returns those of the other nodes that are running.
     """
@@ -214,17 +215,20 @@ class KubernetesPolicy:
         try:
             found = self._last_seen = await self._api.fetch()
         except StopActionUnknown as unknown:
-            if unknown.is_deletion and self._have_its_pods_stopped():
+            if self._last_seen is None or not unknown.is_deletion:
+                raise
+            if self._have_pods_stopped(self._last_seen):
                 return StopAction.STOP
+            if isinstance(unknown, ApiRefused):  # only the StatefulSet is gone
+                return decide_stop_action(self._ordinal, self._last_seen)
             raise
         action = decide_stop_action(self._ordinal, found)
         if action is not StopAction.STOP and await self._api.is_namespace_deleted():
             return StopAction.STOP
         return action
 
-    def _have_its_pods_stopped(self) -> bool:
-        """Whether no pod runs that the StatefulSet last included. Pods that scale away must not wait for each other."""
-        if self._last_seen is None:
-            return False
+    def _have_pods_stopped(self, deleted: StatefulSet) -> bool:
+        """Whether no other pod of the StatefulSet runs. Pods that scale away must not wait for each other."""
         pods = filter(None, map(parse_pod_name, self._live_peers()))
-        return not any(name == self._set_name and self._last_seen.includes(ordinal) for name, ordinal in pods)
+        others = [ordinal for name, ordinal in pods if name == self._set_name and ordinal != self._ordinal]
+        return not any(map(deleted.includes, others))

@@ -74,17 +74,41 @@ async def test_the_policy_follows_the_number_of_pods(fake: FakeKubernetes) -> No
     assert await policy.stop_action() is StopAction.STOP
 
 
-@pytest.mark.parametrize("code", [404, pytest.param(401, marks=pytest.mark.long)])
-async def test_a_leaving_pod_stops_after_the_pods_of_its_deleted_set(fake: FakeKubernetes, code: int) -> None:
-    """While one of them runs, as after `--cascade=orphan`, there is no new answer. Other nodes do not count."""
+@pytest.mark.parametrize(("replicas", "action"), [(3, StopAction.DECOMMISSION), (4, StopAction.WAIT)])
+async def test_a_pod_stops_after_the_pods_of_its_deleted_set(
+    fake: FakeKubernetes, replicas: int, action: StopAction
+) -> None:
+    """While one of them runs, as after `--cascade=orphan`, the last answer holds. Other nodes do not count."""
+    fake.scale(replicas)
     running = ["ringhold-4", "ringhold-3~2", "other-0", "elsewhere", "ringhold-2~2"]
     policy = policy_of(fake, running)
-    assert await policy.stop_action() is StopAction.DECOMMISSION
-    fake.permanent_failure = status(code)
-    with pytest.raises(StopActionUnknown, match=str(code)):
-        await policy.stop_action()
+    assert await policy.stop_action() is action
+    fake.sets.clear()
+    assert await policy.stop_action() is action
     running.remove("ringhold-2~2")
     assert await policy.stop_action() is StopAction.STOP
+
+
+@pytest.mark.long
+async def test_an_uninstall_is_reported_while_other_pods_run(fake: FakeKubernetes) -> None:
+    """It also deletes the account. That ends a wait for the quorums, but a leaving pod stops after the others."""
+    running = ["ringhold-2"]
+    policy = policy_of(fake, running)
+    await policy.stop_action()
+    fake.permanent_failure = status(401)
+    with pytest.raises(StopActionUnknown) as raised:
+        await policy.stop_action()
+    assert raised.value.is_deletion
+    running.clear()
+    assert await policy.stop_action() is StopAction.STOP
+
+
+async def test_a_pod_that_is_stopped_after_its_set_does_not_wait(fake: FakeKubernetes) -> None:
+    """In a background deletion, all pods get their signal after the StatefulSet has vanished."""
+    fake.sets.clear()
+    with pytest.raises(StopActionUnknown) as raised:
+        await policy_of(fake, ["ringhold-2"]).stop_action()
+    assert raised.value.is_deletion
 
 
 async def test_a_denial_is_no_deletion_even_if_no_other_pod_runs(fake: FakeKubernetes) -> None:
