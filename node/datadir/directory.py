@@ -12,6 +12,7 @@ import msgspec
 from xxhash import xxh3_64_hexdigest
 
 from ...api._internal.host.durability import write_durably
+from ...api._internal.wire.addresses import is_wildcard
 from ...gossip.core.member import GENERATION_MAX
 from ...ring.topology import FEATURE_LEVEL
 from ..storage.directory_lock import DirectoryLock, FolderError, folder_error
@@ -94,6 +95,8 @@ class DataDirectory:
 
     def publish_http_address(self, scheme: str, host: str, port: int) -> None:
         """Write where the node listens into the lock file, for manifests/health-check.sh. Raises FolderError."""
+        if is_wildcard(host):
+            host = "127.0.0.1"  # `::` also accepts IPv4, and many containers have no IPv6 address to connect to
         self._lock.add_line(f"{scheme} {host} {port}")
 
     def identity(self) -> Identity | None:

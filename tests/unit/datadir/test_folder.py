@@ -241,3 +241,12 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataDirectory) -> Non
     path.write_text(json.dumps(document | {"format": 10}))
     with pytest.raises(FolderError, match=r"has storage format 10.*Start it with the newer release"):
         folder.identity()
+
+
+@pytest.mark.parametrize(("host", "published"), [("::", "127.0.0.1"), ("::1", "::1"), ("10.0.0.1", "10.0.0.1")])
+def test_the_health_check_gets_an_address_that_it_can_connect_to(tmp_path: Path, host: str, published: str) -> None:
+    """A node can listen on `::` in a container without IPv6 addresses."""
+    directory = DataDirectory(tmp_path)
+    directory.publish_http_address("http", host, 80)
+    directory.close()
+    assert (tmp_path / "node.lock").read_text().splitlines()[1] == f"http {published} 80"
