@@ -88,7 +88,8 @@ def outage_status(error: RingholdError) -> "ClusterStatus":
 
 def is_permanent(error: RingholdError, options: ClientOptions) -> bool:
     """Whether the status would fail in the same way however long the command waits."""
-    if error.reason == Reason.NOT_LOCAL:  # the first user is yet to be created, which helps only if the command is one
+    if error.reason == Reason.NOT_LOCAL or "rules_outdated" in error.details:
+        # The node has yet to learn of a user, a token or a role, which helps only if the command has credentials.
         settings = options.connection()
         return not (settings.token or settings.token_file or settings.tls_cert_file)
     return isinstance(error, AccessDenied | UnusableEndpoints | Unsupported)

@@ -101,6 +101,7 @@ class AccessControl:
             elif rules is not caller.rules or (caller.expires_at_ms and self._authentication.has_expired(caller)):
                 self._authentication.identify(caller, rules)
         except (AccessDenied, Unavailable) as error:
+            self._mark_if_outdated(error)
             self._log_refusal(method, "", caller, error)
             raise
 
@@ -112,6 +113,7 @@ class AccessControl:
                 if method.check_without_owners is not None and self._feature_level() < OWNER_LEVEL:
                     method.check_without_owners(permissions, request)
             except AccessDenied as error:
+                self._mark_if_outdated(error)
                 self._log_refusal(method, permissions.user, caller, error)
                 raise
             if (permissions.requests_per_s_max or permissions.written_bytes_per_s_max) and method.is_rate_limited:
@@ -189,6 +191,11 @@ class AccessControl:
         figures = {"method": method.name, "user": user, "peer": caller.address(), "operation": audited_text(request)}
         self._audit("request_allowed", **figures, number=self._audited_requests)
         return self._audited_requests
+
+    def _mark_if_outdated(self, error: RingholdError) -> None:
+        """Diagnostic methods use the last known rules, so `health --wait` must learn that a denial may not last."""
+        if isinstance(error, AccessDenied) and not self._are_rules_current():
+            error.details["rules_outdated"] = "true"
 
     def _log_refusal(
         self, method: AccessPolicy, user: str, caller: Caller, error: RingholdError, **counts: int

@@ -131,6 +131,24 @@ def test_health_does_not_wait_after_a_permanent_error(ringhold: RunCommand, clus
     assert ended == CommandResult(2, f"NOT_SERVING\t{reason}\n".encode(), "")
 
 
+@pytest.mark.parametrize("method", ["Topology", "Status"])
+@pytest.mark.parametrize(("token", "code"), [("new", 0), (None, 2)])
+def test_health_waits_for_a_node_that_has_missed_its_token(
+    ringhold: RunCommand,
+    cluster: FakeCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    method: str,
+    token: str | None,
+    code: int,
+) -> None:
+    """The node was down or cut off when the token was created. A command without a token has nothing to wait for."""
+    monkeypatch.setattr(cluster_commands, "HEALTH_POLL_INTERVAL_S", 0.01)
+    if token:
+        monkeypatch.setenv("RINGHOLD_TOKEN", token)
+    cluster.faults.append(Fault(method, error=error_for("UNAUTHENTICATED", "refused", {"rules_outdated": "true"})))
+    assert ringhold("health", "--wait", "60").code == code
+
+
 def test_only_a_caller_with_credentials_waits_for_the_first_user(monkeypatch: pytest.MonkeyPatch) -> None:
     """An unattended setup may be about to create its user. Any other remote caller would then be refused again."""
     error = error_for("NOT_LOCAL", "this cluster has no users yet")

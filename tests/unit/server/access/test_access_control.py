@@ -193,6 +193,16 @@ def test_a_node_with_outdated_rules_serves_only_diagnostics(method: str) -> None
         assert refused.value.reason == "RULES_OUTDATED"
 
 
+@pytest.mark.parametrize("token", ["new", SECRETS["shop"]])
+@pytest.mark.parametrize(("are_current", "details"), [(True, None), (False, "true")])
+def test_a_denial_by_outdated_rules_says_so(token: str, are_current: bool, details: str | None) -> None:
+    """The token may be new, or its role may have got the permission meanwhile."""
+    access = access_control(RULES, are_rules_current=are_current)
+    with pytest.raises(AccessDenied) as refused:
+        authorize(access, "ringhold.v1.Cluster/Status", None, plain_caller(token))
+    assert refused.value.details.get("rules_outdated") == details
+
+
 def test_a_certificate_names_the_user() -> None:
     """If there is no token. It must have been issued for a known user of this cluster."""
     access, request = access_control(RULES), kv_pb2.GetRequest(key=b"orders/1")
