@@ -1,19 +1,28 @@
 """Finds out which reads of a leader are large, and stops some of them if too many run at once (P13).
 
 Nobody knows the work of a query in advance, so the leader counts the slices of each read. A read that exceeds the
-`small_slices` of its budget is *large*. Large reads share the CPU, so forty of them would all miss their deadlines,
-and would hold all slots until then. The leader therefore stops the younger ones. Their gateways let them wait for a
-turn, and then ask again with a budget that forbids stopping (query/large_queries.py).
+`small_slices` of its budget is *large*. Large reads that share the CPU all end late, so only the oldest two advance,
+and the others are *held*. A held read keeps its slot, and forty of them would leave none for small reads. The leader
+therefore stops the younger ones. Their gateways let them wait for a turn, and then ask again with a budget that forbids
+stopping (query/large_queries.py).
 
 A stopped read has worked in vain. So none is stopped while all are still quick, and the oldest never is.
 """
 
 import asyncio
+from contextlib import suppress
 from math import inf
 
 from ...statemachine.query_spec import ReadBudget
 from ..large_queries import ReadStopped
 from .prefetching import Pause
+
+ADVANCING_MAX = 2
+"""How many large reads advance at once. With two, a huge one does not block the others."""
+
+STALLED_S = 0.1
+"""A read that has taken no slice for this long holds back no other. It may be a suspended sort, or wait for a permit
+that a held read has."""
 
 NEVER_STOPPED = 2
 """A large read goes on if fewer others are older or have a turn. One or two callers thus never repeat work."""
@@ -24,7 +33,6 @@ if they have together taken more than `joint_slices_max`. It then stops all that
 
 CROWDED_S = 1.0
 """How long a leader stays crowded. Otherwise the rest of a burst would take the places of those that it has stopped."""
-
 
 HUGE_SHARE = 0.2
 """Beside a read that has taken this share of `joint_slices_max`, others are stopped at once. They would soon crowd the
@@ -37,14 +45,34 @@ class LargeReads:
     def __init__(self) -> None:
         self._reads: list[MeteredRead] = []  # in the order in which they became large
         self._crowded_until = -inf
+        self._one_has_ended = asyncio.Event()
 
     def add(self, read: "MeteredRead") -> None:
         self._reads.append(read)
 
     def remove(self, read: "MeteredRead") -> None:
         self._reads.remove(read)
+        if self._reads:
+            self._one_has_ended.set()
+            self._one_has_ended = asyncio.Event()
 
-    def must_stop(self, read: "MeteredRead") -> bool:
+    async def hold(self, read: "MeteredRead") -> None:
+        """Return when the read may take its next slice. Raises ReadStopped."""
+        now = asyncio.get_running_loop().time
+        while not self._must_stop(read):
+            if not self._is_behind_others(read, now()):
+                read.advanced_at = now()
+                return
+            with suppress(TimeoutError):
+                async with asyncio.timeout(STALLED_S):
+                    await self._one_has_ended.wait()
+        raise ReadStopped
+
+    def _is_behind_others(self, read: "MeteredRead", now: float) -> bool:
+        older = self._reads[: self._reads.index(read)]
+        return len([each for each in older if now < each.advanced_at + STALLED_S]) >= ADVANCING_MAX
+
+    def _must_stop(self, read: "MeteredRead") -> bool:
         joint_max = read.budget.joint_slices_max
         if joint_max is None or self._rank_of(read) < NEVER_STOPPED:
             return False
@@ -64,11 +92,12 @@ class LargeReads:
 class MeteredRead:
     """Counts the slices of one read, which pauses through `pause`. It must `end`, whatever happens."""
 
-    __slots__ = ("_is_large", "_large_reads", "_pause", "budget", "slices")
+    __slots__ = ("_is_large", "_large_reads", "_pause", "advanced_at", "budget", "slices")
 
     def __init__(self, *, large_reads: LargeReads, budget: ReadBudget, pause: Pause) -> None:
         self.budget = budget
         self.slices = 0
+        self.advanced_at = -inf
         self._large_reads = large_reads
         self._pause = pause
         self._is_large = False
@@ -82,8 +111,8 @@ class MeteredRead:
             self._large_reads.add(self)
             if budget.on_large is not None:
                 budget.on_large()
-        if self._is_large and self._large_reads.must_stop(self):
-            raise ReadStopped
+        if self._is_large:
+            await self._large_reads.hold(self)
         if budget.wait_until_wanted is not None:
             await budget.wait_until_wanted()
         await self._pause()

@@ -183,6 +183,28 @@ async def test_a_few_large_sorts_or_many_of_a_middle_size_repeat_no_work(nodes, 
         assert shop.slices == callers * slices_alone
 
 
+@virtual_time
+async def test_large_reads_end_two_at_a_time_instead_of_all_at_last(monkeypatch):
+    monkeypatch.setattr(large_reads, "NEVER_STOPPED", 6)
+    async with shop_of("a", monkeypatch) as shop:
+        alone_s = await shop.seconds_of(*sort(99, b"0"))
+        ended = await shop.at_once([sort(number, b"0") for number in range(6)])
+        assert reasons(ended) == {"OK"}
+        assert sorted(each.seconds / alone_s for each in ended) == pytest.approx([2, 2, 4, 4, 6, 6], abs=0.5)
+
+
+@virtual_time
+async def test_suspended_sorts_hold_back_no_other_read(monkeypatch):
+    monkeypatch.setattr(large_reads, "NEVER_STOPPED", 3)
+    async with shop_of("a", monkeypatch) as shop:
+        alone_s = await shop.seconds_of(*sort(99, b"0"))
+        abandoned = [asyncio.ensure_future(shop.call(*sort(number))) for number in range(2)]
+        await pass_time(20 * SLICE_S)
+        await end_tasks(abandoned)
+        await pass_time(0.5)
+        assert await shop.seconds_of(*sort(98, b"0")) == pytest.approx(alone_s, rel=0.1)
+
+
 @pytest.mark.parametrize(
     ("nodes", "query"), [("a", sort), *(("abc", each) for each in (sort, filtered_count, filtered_page, aggregate))]
 )
