@@ -14,7 +14,7 @@ from typing import Any, Protocol, TypeAlias
 
 from ..api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ..api.errors import Reason, Unavailable
-from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
+from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, Request
 from ..api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ..gossip.core.events import ReportChange
 from ..gossip.ports import GossipTransport as GossipExchange
@@ -27,6 +27,7 @@ from .admin.cluster_health import missing_nodes, planned_copies
 from .admin.node_description import ConnectionSecurity, describe_node
 from .admin.quota_commands import QuotaCommands
 from .admin.quota_sums import QuotaSums
+from .admin.status import describe_leaders
 from .admin.stop_guard import StopGuard
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
@@ -344,7 +345,7 @@ class RunningNode:
             "padding": at_once(serve_padding),
             "snapshot_advice": at_once(self._snapshot_advisor.serve),
             "relay": in_task(router.relay),
-            "describe": at_once(lambda _: Reply(describe=self.describe())),
+            "describe": at_once(self._describe_to_peer),
             "activity_limit": at_once(self.administration.activity_log.serve),
             "epoch": changes.serve_epoch,
             "placement": at_once(lambda sent: Reply(placement=placements.report(sent.placement))),
@@ -519,6 +520,11 @@ class RunningNode:
             described.healing = healing.SerializeToString()
             described.healing_shortage = self.rebalancing.healing_forecast.shortage
         return described
+
+    def _describe_to_peer(self, request: Request) -> Reply:
+        if request.describe.leaders_only:
+            return Reply(describe=describe_leaders(self.replication.groups))
+        return Reply(describe=self.describe())
 
     async def _run(self) -> None:
         """Join a cluster, open the groups, start their loops, and serve requests."""

@@ -2,10 +2,18 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 from ...api.errors import Reason, Unavailable
 from ...api.limits import Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, DescribeRequest, Reply, Request, UnhealthyReplica
+from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+    DescribeReply,
+    DescribeRequest,
+    LedGroup,
+    Reply,
+    Request,
+    UnhealthyReplica,
+)
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
@@ -15,6 +23,7 @@ from ..backups.last_backup import newest_backup, reported_points
 from ..own_records.topology_store import TopologyStore
 from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
+from ..replication.groups import Groups
 from ..router.leader_cache import IsReachable, LeaderCache
 from ..router.router import Router
 from ..router.scatter import ask_nodes
@@ -40,6 +49,16 @@ HEALTH = {
 }
 
 
+def describe_leaders(groups: Groups) -> DescribeReply:
+    """Only what a topology needs. It must be cheap: each client asks a slow node for the topology every second."""
+    return DescribeReply(
+        led_groups=[
+            LedGroup(group=group, term=groups.term(group), log_time_ms=groups.log_time_ms(group))
+            for group in groups.led_groups
+        ]
+    )
+
+
 class DescriptionCollector:
     """Collects the descriptions that all nodes give of themselves. `describe` returns that of this node."""
 
@@ -52,9 +71,24 @@ class DescriptionCollector:
 
     async def collect(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
         """The description of each node that answers in time, by node id. Also updates the leader cache from them."""
+        return await self._collect(DescribeRequest(), self._describe, topology, wait_s, deadline)
+
+    async def collect_leaders(self, topology: Topology, wait_s: float, deadline: float) -> dict[str, DescribeReply]:
+        """Like `collect`, but a description may have nothing but the terms and log times of its `led_groups`."""
+        describe = partial(describe_leaders, self._router.groups)
+        return await self._collect(DescribeRequest(leaders_only=True), describe, topology, wait_s, deadline)
+
+    async def _collect(
+        self,
+        wanted: DescribeRequest,
+        describe: Callable[[], DescribeReply],
+        topology: Topology,
+        wait_s: float,
+        deadline: float,
+    ) -> dict[str, DescribeReply]:
         timeout_s = max(0.001, min(wait_s * self._timeout_factor, deadline - self._clock.now()))
-        nodes, request = [node.id for node in topology.nodes], Request(describe=DescribeRequest())
-        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(describe=self._describe()), timeout_s)
+        nodes, request = [node.id for node in topology.nodes], Request(describe=wanted)
+        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(describe=describe()), timeout_s)
         answers = {node_id: reply.describe for node_id, reply in replies.items()}
         for node_id, answer in answers.items():
             for led in answer.led_groups:
@@ -94,7 +128,7 @@ class ClusterStatusCollector:
         `ip_of` returns the IP address of the name in an address, or an empty string.
         """
         topology = self._store.topology
-        described = await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
+        described = await self._descriptions.collect_leaders(topology, LEADER_REFRESH_S_MAX, deadline)
         # Only log times from this call: clients use them as anchors, and an expired anchor leaves an outcome unknown.
         log_times = {led.group: led.log_time_ms for answer in described.values() for led in answer.led_groups}
         position = {node.id: at for at, node in enumerate(topology.nodes)}

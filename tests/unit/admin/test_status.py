@@ -68,6 +68,18 @@ async def test_the_topology_has_the_leaders_and_their_log_times() -> None:
             assert partition.term == cluster.nodes[owner].groups.term(group_of_partition(number)) > 0
 
 
+@virtual_time
+async def test_the_topology_needs_no_full_description_of_any_node() -> None:
+    """Every waiting client asks for it each second, which must not add much to an overload."""
+    async with small_cluster() as cluster:
+        asked = []
+        cluster.request_faults = lambda _source, _target, request: asked.append(request.describe.leaders_only)
+        cluster.nodes["a"].describe = lambda: pytest.fail("described in full")  # type: ignore[method-assign]
+        response = await (await status_collector(cluster)).topology(cluster.deadline)
+        assert asked == [True, True]
+        assert all(partition.log_time_ms > 0 for partition in response.partitions)
+
+
 @pytest.mark.long
 @virtual_time
 async def test_a_node_without_connections_names_no_leaders() -> None:

@@ -1054,8 +1054,10 @@ class InstantPageReply(_message.Message):
     def __init__(self, page: _Optional[bytes] = ...) -> None: ...
 
 class DescribeRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("leaders_only",)
+    LEADERS_ONLY_FIELD_NUMBER: _ClassVar[int]
+    leaders_only: bool
+    def __init__(self, leaders_only: bool = ...) -> None: ...
 
 class LedGroup(_message.Message):
     __slots__ = ("group", "term", "log_time_ms", "bytes", "commit_index", "voters_behind")
