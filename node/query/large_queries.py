@@ -11,6 +11,7 @@ The gateway remembers which queries were large. The next time they wait for a tu
 Leaders up to release 0.8.0 neither count nor stop. No result depends on any of this. See docs/internals/network.md.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
@@ -39,6 +40,10 @@ class ReadStopped(Exception):
     """A leader has given up a large read, because others are running. It must wait for a turn, and start over."""
 
 
+class NoTurn(Exception):
+    """A read has waited for a turn for as long as it may."""
+
+
 class LargeLaneEntry(Protocol):
     """The way of one request into the lane of large lookups (`LaneChange` in server/admission/)."""
 
@@ -65,21 +70,30 @@ class QueryWeight:
         self._weight = 0.0  # of the reads that have ended, as a multiple of the largest small query
         self._heaviest = 0.0  # the largest weight that a leader has reported for the current read
 
-    async def run(self, spec: QuerySpec, groups: Sequence[int], read: Callable[[], Awaitable[Result]]) -> Result:
-        """Run a read of `spec`, after a turn if it needs one. `read` must use `budget` and `record` for each leader."""
+    async def run(
+        self,
+        spec: QuerySpec,
+        groups: Sequence[int],
+        read: Callable[[], Awaitable[Result]],
+        wait_s_max: float | None = None,
+    ) -> Result:
+        """Run a read of `spec`, after a turn if it needs one. `read` must use `budget` and `record` for each leader.
+
+        Raises NoTurn if none comes within `wait_s_max`. The request must then end without another read.
+        """
         if self._first_read is None:
             self._first_read = spec, groups
             is_large = bool(self._known_large) and self._identity() in self._known_large
         else:
             is_large = self._weight > 1
         if is_large and not self._has_turn:
-            await self._wait_for_turn()
+            await self._wait_for_turn(wait_s_max)
 
         try:
             result = await read()
         except ReadStopped:
             self._remember()
-            await self._wait_for_turn()
+            await self._wait_for_turn(wait_s_max)
             result = await read()
 
         self._weight += self._heaviest
@@ -107,8 +121,14 @@ class QueryWeight:
         self._remember()
         self._lane.step_aside()
 
-    async def _wait_for_turn(self) -> None:
-        await self._lane.move()
+    async def _wait_for_turn(self, wait_s_max: float | None) -> None:
+        try:
+            async with asyncio.timeout(wait_s_max) as waiting:
+                await self._lane.move()
+        except TimeoutError as error:
+            if waiting.expired():
+                raise NoTurn from error
+            raise
         self._has_turn = True
 
     def _remember(self) -> None:

@@ -24,6 +24,7 @@ from ....ring.feature_levels import SHARES_LEVEL
 from ....ring.topology import Topology, partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
+from ..large_queries import NoTurn
 from ..leader.readable_groups import without
 from ..planning.plans import PageRequest, groups_of
 from .counts import must_be_continued
@@ -32,6 +33,10 @@ from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec, with_budg
 
 NO_SHARE = kv_pb2.PageShare()
 """A partial result without partitions, which makes the client ask a gateway."""
+
+TURN_WAIT_SHARE = 0.1
+"""A large partial result is declined after waiting for a turn for this share of its timeout. Each leader would give its
+few turns to other callers, and no page would get all of its parts. A gateway's turn holds for all leaders."""
 
 SHORT_MERGES_MAX = 0.01
 """SHORT_PAGES_MAX for partial results. A client fetches what a short page lacks, so nodes read a sixth less."""
@@ -65,7 +70,13 @@ async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Qu
     """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
     read = partial(_read_share, scatter_gather, spec, context)
     weight = context.reading.weight
-    return await (read() if weight is None else weight.run(spec, groups_of(context.topology), read))
+    if weight is None:
+        return await read()
+    left_s = context.deadline - scatter_gather.router.clock.now()
+    try:
+        return await weight.run(spec, groups_of(context.topology), read, TURN_WAIT_SHARE * left_s)
+    except NoTurn:
+        return QueryResult(share=NO_SHARE)
 
 
 async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:

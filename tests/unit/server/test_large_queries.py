@@ -283,6 +283,31 @@ async def test_a_query_that_was_large_waits_before_it_reads_until_it_has_shrunk(
         assert [await must_wait(), await must_wait()] == [True, False]
 
 
+@pytest.mark.parametrize("query", [filtered_count, filtered_page])
+@virtual_time
+async def test_a_large_partial_result_is_declined_if_no_turn_comes_soon(query, monkeypatch):
+    """The client then asks a gateway. After a short wait it gets the partial result."""
+    async with shop_of("a", monkeypatch) as shop:
+        lane = shop.dispatchers[0].admission.lanes["large_lookups"]
+        method, request = query()
+        request.stored_format, request.shares = 1, 1
+        assert (await shop.call(method, request)).share.partitions
+
+        async def partitions_if_busy_for(seconds):
+            for _ in range(1_000):  # more than the limit of an idle node grows to meanwhile
+                lane.occupy(0)
+            call = asyncio.ensure_future(shop.call(method, request, timeout_s=3.0))
+            await pass_time(seconds)
+            for _ in range(1_000):
+                lane.release(0)
+            return (await call).share.partitions
+
+        assert await partitions_if_busy_for(0.2)
+        await pass_time(5)
+        assert not await partitions_if_busy_for(0.35)
+        assert shop.is_idle()
+
+
 @ONE_AND_THREE
 @virtual_time
 async def test_the_work_for_a_caller_that_has_gone_stops_within_half_a_second(nodes, monkeypatch):
