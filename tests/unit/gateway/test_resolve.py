@@ -184,7 +184,7 @@ async def test_a_full_table_says_nothing_about_a_lost_attempt() -> None:
         key = cluster.key_at("b")
         group = group_of_partition(partition_of(key, cluster.topology.partitions))
         for node_id in cluster.topology.targets_of(group):
-            cluster.nodes[node_id].groups.state_machine(group).dedupe._records_max = 0
+            cluster.nodes[node_id].groups.state_machine(group).dedupe._small_limits = (0, 0)
         with pytest.raises(Overloaded, match="too many outcomes"):
             await change(cluster, key, log_time_ms(cluster, "b", key))
         faults = iter([REQUEST_LOST])
