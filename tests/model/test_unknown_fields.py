@@ -489,3 +489,40 @@ async def test_an_object_that_a_patch_has_removed_returns_with_its_fields(change
             await documents.set("1", {"users": [ANN], "lead": BOB})
             await teams.transaction(patch_and_set)
             assert (await documents.get("1")).value == expected
+
+
+class Member(BaseModel):
+    name: str
+    deputy: User | None = None
+
+
+class Board(BaseModel):
+    members: list[Member]
+    lead: User | None = None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("returns_too", [False, True])
+@virtual_time
+async def test_an_inner_object_that_stays_leaves_nothing_to_its_successor(returns_too):
+    """Its outer object is removed by one `set`, and put back by the next."""
+
+    async def promote_the_deputy(txn):
+        board = (await txn.get("1")).value
+        member = board.members.pop()
+        board.lead = member.deputy
+        txn.set("1", board)
+        if returns_too:
+            board.lead = None
+        else:
+            member.deputy = User(name="Zoe", city=member.deputy.city)
+        board.members.append(member)
+        txn.set("1", board)
+
+    async with client_of() as client:
+        documents = client.namespace("t/").with_codec("json")
+        await documents.set("1", {"members": [{"name": "Max", "tag": 1, "deputy": ANN}]})
+        await client.collection(Board, prefix="t/").transaction(promote_the_deputy)
+        deputy, lead = (ANN, None) if returns_too else ({"name": "Zoe", "city": ANN["city"]}, ANN)
+        expected = {"members": [{"name": "Max", "tag": 1, "deputy": deputy}], "lead": lead}
+        assert (await documents.get("1")).value == expected

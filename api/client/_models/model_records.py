@@ -185,10 +185,17 @@ class LoadedRecord:
                 doubts |= self._match_again(originals[0], part)
         return doubts
 
-    def _match_again(self, old: WrittenPart, new: WrittenPart) -> dict[FieldPath, Doubt]:
-        """Matches an object that has left this record, for the write that puts it back. Returns that write's doubts."""
+    def _match_again(
+        self, old: WrittenPart, new: WrittenPart, earlier: Matching | None = None
+    ) -> dict[FieldPath, Doubt]:
+        """Matches an object that has left this record, for the write that puts it back. Returns that write's doubts.
+
+        `earlier` is the matching of the write that removed it. Its inner objects may have stayed in the record.
+        """
         self._doubts = {}
         matching = self._matching()
+        if earlier is not None:
+            matching.exclude_continued(old, earlier)
         matching.match_all(old, new)
         self._note_doubts(matching)
         return self._doubts
@@ -205,7 +212,9 @@ class LoadedRecord:
             self._doubts |= record._match_leftovers(new)
         self._note_doubts(matching)
         for part in matching.removed:
-            self._removed |= dict.fromkeys(self._handed_out.ids_of(part), partial(self._match_again, part))
+            self._removed |= dict.fromkeys(
+                self._handed_out.ids_of(part), partial(self._match_again, part, earlier=matching)
+            )
 
     def _matching(self) -> Matching:
         return Matching(handed_out=self._handed_out, contents=self._contents, is_patch=self._is_patch)

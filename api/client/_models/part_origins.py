@@ -39,6 +39,10 @@ class Matching:
         self.removed: list[WrittenPart] = []
         """The stored objects and lists that nothing continues."""
 
+    def exclude_continued(self, old: WrittenPart, earlier: "Matching") -> None:
+        """Leaves the parts of `old` that live on elsewhere to their very objects: no other object continues them."""
+        self._continued.update(earlier._continued.intersection(old.containers()))
+
     def match_record(self, old: WrittenPart, new: WrittenPart) -> None:
         if old.is_stored_as_written or not may_continue(old, new):
             return
