@@ -230,17 +230,25 @@ class Reserve:
         return self.bytes_above(MOVE_FLOOR_PERCENT) - self.unchecked_bytes
 
     def reserve_copy(
-        self, expected_bytes: int, *, replaced_bytes: int = 0, file_ratio: float = 1.0, reuses_space: bool = True
+        self,
+        expected_bytes: int,
+        *,
+        replaced_bytes: int = 0,
+        added_temporary_bytes: int = 0,
+        file_ratio: float = 1.0,
+        reuses_space: bool = True,
     ) -> "TransferReservation":
         """Reserve the space for a copy, before it deletes or writes anything. Raises NoRoom.
 
         The sizes are what the new rows, 0 if unknown, and the replaced rows take in this node's engine. `file_ratio` is
         the ratio of that size to the uncompressed one, and `reuses_space` is `Engine.reuses_space_at_once`.
+        `added_temporary_bytes` is how much of the growth is due to temporary rows, such as the outcomes of requests.
         """
         return TransferReservation(
             reserve=self,
             expected_bytes=expected_bytes,
             replaced_bytes=replaced_bytes,
+            added_temporary_bytes=added_temporary_bytes,
             file_ratio=file_ratio,
             reuses_space=reuses_space,
         )
@@ -264,17 +272,29 @@ class TransferReservation:
     already, where clients have no room to lose, but must leave a quarter of the reserve on the device. An engine that
     frees space only by compacting needs half. There, the new rows must fit beside the old ones, or be so much smaller
     that the disk is no longer full after a compaction. In that case, the copy deletes the old rows and is retried.
+
+    Writes leave temporary rows, so a replica that lags has fewer of them even if its records are as large. A transfer
+    that adds only such rows still counts as replacing, if they fit into the space that a replacement may use.
     """
 
     def __init__(
-        self, *, reserve: Reserve, expected_bytes: int, replaced_bytes: int, file_ratio: float, reuses_space: bool
+        self,
+        *,
+        reserve: Reserve,
+        expected_bytes: int,
+        replaced_bytes: int,
+        added_temporary_bytes: int,
+        file_ratio: float,
+        reuses_space: bool,
     ) -> None:
         self.file_ratio = file_ratio
         self._reserve = reserve
         self._left_bytes = 0
-        self._replaceable_bytes: float = replaced_bytes
         # What must stay free on the device while old rows are replaced. `_check` raises if its argument is positive.
         self._floor_bytes = reserve.bytes // (4 if reuses_space else 2)
+        if replaced_bytes > 0 and expected_bytes - replaced_bytes <= min(added_temporary_bytes, self._spare_bytes):
+            replaced_bytes = max(replaced_bytes, expected_bytes)
+        self._replaceable_bytes: float = replaced_bytes
         is_replacing = replaced_bytes > 0 and expected_bytes <= replaced_bytes
         if is_replacing and reserve.is_short and not reuses_space:
             is_replacing = expected_bytes + reserve.reserved_bytes <= self._bytes_above_floor
@@ -288,6 +308,13 @@ class TransferReservation:
     @property
     def _bytes_above_floor(self) -> int:
         return self._reserve.space.free_bytes - self._reserve.compaction_bytes - self._floor_bytes
+
+    @property
+    def _spare_bytes(self) -> int:
+        """How much a replacement can grow before `use` stops it."""
+        reserve = self._reserve
+        usable_bytes = self._bytes_above_floor if reserve.is_short else reserve.bytes_above(100)
+        return usable_bytes - reserve.unchecked_bytes - reserve.reserved_bytes
 
     def use(self, row_bytes: int) -> None:
         """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""

@@ -101,14 +101,31 @@ class SizeSample:
         records = max(1.0, self.records)
         row_factor = self.row_disk_bytes / self.row_bytes if self.records else FILL_FACTOR
         rows = state.bytes + state.keys * (PREFIX_BYTES + ENTRIES_AT) + state.expiring_keys * NUMBER_BYTES
-        kept_rows = state.history_bytes + state.prepared_bytes + sum(each.preserved_bytes for each in state.instants)
-        kept_rows += sum(each.current_bytes + each.earlier_bytes for each in state.journals)
         index = state.keys * self.index_disk_bytes / records
         expiries = state.expiring_keys * row_disk_bytes(ceil(self.key_bytes / records) + NUMBER_BYTES, 0)
         claims = state.claims * (self.index_disk_bytes / max(1.0, self.entries) + OUTCOME_BYTES)
-        outcomes = max(state.dedupe_bytes, state.dedupe_records * OUTCOME_BYTES) + state.decisions * OUTCOME_BYTES
-        others = index + expiries + claims + outcomes * FILL_FACTOR + EMPTY_REPLICA_BYTES
-        return ceil((rows + kept_rows) * row_factor + others)
+        others = index + expiries + claims + _outcome_disk_bytes(state) + EMPTY_REPLICA_BYTES
+        return ceil((rows + _kept_row_bytes(state)) * row_factor + others)
+
+
+def temporary_disk_bytes(state: GroupState) -> int:
+    """The part of a replica's uncompressed size that depends on its recent writes, and not on its records.
+
+    These *temporary* rows are outcomes, decisions, history, journals, and prepared or preserved records. The result
+    needs no sample, so the states of two replicas can be compared by it.
+    """
+    return ceil(_kept_row_bytes(state) + _outcome_disk_bytes(state))
+
+
+def _kept_row_bytes(state: GroupState) -> int:
+    preserved = sum(each.preserved_bytes for each in state.instants)
+    journals = sum(each.current_bytes + each.earlier_bytes for each in state.journals)
+    return state.history_bytes + state.prepared_bytes + preserved + journals
+
+
+def _outcome_disk_bytes(state: GroupState) -> float:
+    outcomes = max(state.dedupe_bytes, state.dedupe_records * OUTCOME_BYTES)
+    return (outcomes + state.decisions * OUTCOME_BYTES) * FILL_FACTOR
 
 
 class ReplicaSizes:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk, SnapshotRequest
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ..replication.replica_sizes import temporary_disk_bytes
 from ..storage.engine import WriteBatch
 from ..storage.space import FILL_FACTOR
 from ..storage.tables import TablePart
@@ -144,9 +145,9 @@ class Installation:
         if not self.is_behind_walk:
             self.highest_key = last_key
             self.walked_bytes += size
-        self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes
+        self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes + temporary_disk_bytes(self.state)
         self.file_share.CopyFrom(chunk.file_share)
-        self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
+        self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.disk_bytes - self.bytes)
         return batch
 
     def extrapolated_bytes(self, engine_bytes: int, expected_ratio: float) -> int:

@@ -13,7 +13,7 @@ from functools import partial
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
 from ..datadir.disk_space import NoRoom, Reserve, TransferReservation
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
-from ..replication.replica_sizes import size_on
+from ..replication.replica_sizes import size_on, temporary_disk_bytes
 from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from ..runtime.clock import Clock
@@ -354,33 +354,50 @@ class SnapshotInstaller:
         index = self._check_newer(installation)
         if replica_set.has_damaged_rows(group):
             replica_set.begin_install(group)  # without room, the abort deletes its rows, and the next attempt has more
-        estimated_bytes = self._estimated_bytes(installation)
-        self._reservations[group] = self._disk_reserve.reserve_copy(
-            need.expected_bytes(estimated_bytes),
-            replaced_bytes=self._replaced_bytes(installation),
-            file_ratio=max(1, estimated_bytes) / max(1, installation.disk_bytes),
-            reuses_space=self._engine.reuses_space_at_once,
-        )
+        self._reservations[group] = self._reserve_room(installation)
         self._log.started(installation, index)
         need.begin(self._clock.now())
         replica_set.begin_install(group)
         await self._delete_partial_rows(installation)
         installation.engine_bytes_before = replica_set.sizes.engine_bytes()
 
+    def _reserve_room(self, installation: Installation) -> TransferReservation:
+        """Reserve the space for the snapshot, of which the present rows supply a part. Raises NoRoom.
+
+        Records and temporary rows are compared separately: one hot record can have millions of outcomes.
+        """
+        assert installation.state is not None
+        group, estimated_bytes = installation.group, self._estimated_bytes(installation)
+        file_ratio = max(1, estimated_bytes) / max(1, installation.disk_bytes)
+        replaced_bytes = added_temporary_bytes = 0
+        if self._replica_set.is_healthy(group):
+            own_temporary = int(file_ratio * temporary_disk_bytes(self._replica_set.state_machines[group].state))
+            new_temporary = int(file_ratio * temporary_disk_bytes(installation.state))
+            replaced_bytes = own_temporary + self._own_record_bytes(installation, own_temporary, new_temporary)
+            added_temporary_bytes = max(0, new_temporary - own_temporary)
+        return self._disk_reserve.reserve_copy(
+            self._needs[group].expected_bytes(estimated_bytes),
+            replaced_bytes=replaced_bytes,
+            added_temporary_bytes=added_temporary_bytes,
+            file_ratio=file_ratio,
+            reuses_space=self._engine.reuses_space_at_once,
+        )
+
     def _estimated_bytes(self, installation: Installation) -> int:
         """The size of the snapshot in this node's engine, according to its source."""
         return size_on(self._engine.name, installation.file_share, installation.disk_bytes)
 
-    def _replaced_bytes(self, installation: Installation) -> int:
-        """The size of the present rows, in the measure of the source. Two samples differ even for equal replicas."""
+    def _own_record_bytes(self, installation: Installation, own_temporary: int, new_temporary: int) -> int:
+        """The size of the present records with their index rows, given the size of both sides' temporary rows.
+
+        It is in the measure of the source, because two samples differ even for equal replicas.
+        """
         assert installation.state is not None
-        if not self._replica_set.is_healthy(installation.group):
-            return 0
         own_bytes, new_bytes = self._replica_set.stored_bytes(installation.group), installation.state.bytes
-        expected_bytes = max(1, self._estimated_bytes(installation))
+        expected_bytes = max(1, self._estimated_bytes(installation) - new_temporary)
         if own_bytes < new_bytes:
             return expected_bytes * own_bytes // new_bytes
-        own_share = self._replica_set.sizes.file_share(installation.group).bytes
+        own_share = max(0, self._replica_set.sizes.file_share(installation.group).bytes - own_temporary)
         return expected_bytes + own_share * (own_bytes - new_bytes) // max(1, own_bytes)
 
     async def _write(self, installation: Installation, batch: WriteBatch, size: int) -> float:

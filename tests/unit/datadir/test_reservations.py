@@ -83,6 +83,15 @@ def test_a_full_member_replaces_its_rows_by_no_larger_ones_until_the_device_has_
         write(reserve, reservation, 400)
 
 
+@pytest.mark.parametrize(("free_bytes", "spare_bytes"), [(RESERVE - 100, 650), (RESERVE + 100, 100)])
+def test_a_replacement_may_add_the_temporary_rows_that_fit(free_bytes: int, spare_bytes: int) -> None:
+    """But no records."""
+    for growth, temporary in [(spare_bytes + 1, spare_bytes + 1), (spare_bytes, spare_bytes - 1)]:
+        with pytest.raises(NoRoom):
+            reserve_with(free_bytes).reserve_copy(100 + growth, replaced_bytes=100, added_temporary_bytes=temporary)
+    reserve_with(free_bytes).reserve_copy(100 + spare_bytes, replaced_bytes=100, added_temporary_bytes=spare_bytes)
+
+
 def test_a_replacement_stops_at_the_reserve_if_the_old_rows_keep_their_space() -> None:
     reserve = reserve_with(FLOOR)
     reservation = reserve.reserve_copy(5_000, replaced_bytes=5_000)
