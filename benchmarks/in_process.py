@@ -19,6 +19,10 @@ from typing import Any, Generic, NoReturn, TypeAlias
 
 import grpc
 from google.protobuf.message import Message
+from support.fake_device import FakeDevice
+from support.fake_gossip_transport import FakeGossipTransport
+from support.memory_engine import MemoryEngine
+from support.memory_position_store import MemoryPositionStore
 
 from ringhold.api.client._core.routing import Metadata
 from ringhold.api.errors import CLUSTER_ID_KEY
@@ -26,10 +30,9 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import local
-from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
+from ringhold.gossip.ports import RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.context import NodeSettings
-from ringhold.node.datadir.disk_space import FakeDevice
 from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
@@ -51,11 +54,10 @@ from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.node.server.metrics.observer import RequestObserver
 from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.storage.sync_thread import SyncThread
-from ringhold.node.storage.synced_position import EnginePosition, MemoryPositionStore
+from ringhold.node.storage.synced_position import EnginePosition
 from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.node import NodeDescriptor

@@ -16,6 +16,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import CodeType, FrameType
 
+from support import memory_engine, memory_position_store
+
 import ringhold
 
 from .counted_program import OPERATIONS, run_in_window
@@ -24,6 +26,9 @@ from .virtual_loop import run_in_virtual_time
 
 PACKAGE = str(Path(ringhold.__file__).parent) + "/"
 ROOMS = ("api/", "gossip/", "node/", "ring/")
+STORAGE_FAKES = frozenset((memory_engine.__file__, memory_position_store.__file__))
+"""They stand in for parts of Ringhold, so their calls count as its own."""
+
 DEFAULT_OPERATIONS = ("get", "set_1", "set_32", "batch", "page")
 
 COMPREHENSIONS = frozenset(("<listcomp>", "<setcomp>", "<dictcomp>"))
@@ -83,7 +88,9 @@ def describe(code: CodeType) -> str:
 
 def own_calls(calls: Mapping[CodeType, float]) -> float:
     """The number of calls of Ringhold's own functions."""
-    return sum(count for code, count in calls.items() if describe(code).startswith(ROOMS))
+    return sum(
+        count for code, count in calls.items() if describe(code).startswith(ROOMS) or code.co_filename in STORAGE_FAKES
+    )
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

@@ -147,17 +147,6 @@ class LocalDirectoryDevice(DirectoryDevice):
         return size < BALLAST_BYTES_MAX
 
 
-class FakeDevice:
-    """A device for tests. By default it is large and empty."""
-
-    def __init__(self, free_bytes: int = 1024**4, total_bytes: int = 1024**4) -> None:
-        self.free_bytes = free_bytes
-        self.total_bytes = total_bytes
-
-    async def disk_space(self) -> DiskSpace:
-        return DiskSpace(self.free_bytes, self.total_bytes)
-
-
 class Reserve:
     """Decides whether the free space is below the reserve.
 

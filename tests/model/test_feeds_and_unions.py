@@ -11,11 +11,11 @@ from uuid import UUID
 import pytest
 from model.cluster import client_of, replaced
 from model.test_planned_queries import by_pages, keys_of, store
+from support.memory_engine import MemoryView
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest, Unsupported
 from ringhold.node.reading import sparse_ranges
-from ringhold.node.storage.memory import MemoryView
 from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.engine_writer import ExpectedRows, all_rows, batch_number, last_batch_number, rows_after_batch
+from support.memory_engine import MemoryEngine
 
 from ringhold.node.storage.engine import Engine, EngineView, Reader, Row, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 
 pytestmark = pytest.mark.long

@@ -4,13 +4,13 @@ import sqlite3
 from contextlib import closing
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.nodes import found_with, node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_4
 
 from ringhold import Client
 from ringhold.node.own_records.saved_usage import load_usage_counters
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.exhaustive
 

@@ -6,6 +6,7 @@ import sys
 from contextlib import closing, contextmanager
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.nodes import metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_5
 from support.scrubbing import steps_of
@@ -16,7 +17,6 @@ from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord
 from ringhold.node.scrub.sweep import Sweep
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import SWEEP_KEY, row_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.sqlite.tables import SCAN_FROM
 
 pytestmark = pytest.mark.exhaustive

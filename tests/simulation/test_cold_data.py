@@ -5,12 +5,12 @@ from math import inf
 
 import pytest
 from simulation.world.fault_free import run_without_faults
+from support.memory_engine import ColdDisk, MemoryEngine
 from support.virtual_time import pass_time
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.storage import cold_reads
-from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 
 pytestmark = pytest.mark.long
 

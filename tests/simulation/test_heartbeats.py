@@ -13,6 +13,7 @@ from simulation.world.trace import Trace
 from simulation.world.transport import PeerNetwork, SimulatedTransport
 from support.fixed_progress import FixedProgress
 from support.manual_sessions import NoSnapshots
+from support.memory_engine import MemoryEngine
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
@@ -20,7 +21,6 @@ from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers, Session
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
 
 HEARTBEATS = 200

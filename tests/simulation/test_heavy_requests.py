@@ -5,6 +5,7 @@ import json
 
 import pytest
 from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
+from support.memory_engine import MemoryEngine
 from support.scrubbing import steps_of
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -32,7 +33,6 @@ from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -8,6 +8,7 @@ import pytest
 from simulation.world.clocks import SimulatedClock
 from simulation.world.loop import simulate, wait_until
 from support.events import ignore
+from support.memory_engine import MemoryEngine
 from support.raft_replica import initial_configuration
 from support.ring_nodes import with_node
 
@@ -47,7 +48,6 @@ from ringhold.node.statemachine.topology import encode_change
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.node import NodeDescriptor

@@ -8,14 +8,15 @@ from simulation.world import seams
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.machines import DISK_RESERVE_BYTES, Machine
 from simulation.world.patches import patched
+from support.fake_device import FakeDevice
+from support.memory_engine import MemoryEngine
 from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.datadir.disk_space import DiskSpace, FakeDevice
+from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.storage.engine import EngineStats
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
 

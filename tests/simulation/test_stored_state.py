@@ -1,6 +1,7 @@
 """The checker of stored replicas, on equal and on manipulated engines."""
 
 from simulation.checkers.stored_state import applied_indexes, check_group, compare_replicas, replicas_of
+from support.memory_engine import MemoryEngine
 from support.rows import command_of, delete_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
@@ -9,7 +10,6 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, index_key, kind_range, row_key, vote_key
-from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 3
 COMMANDS = (

@@ -8,16 +8,17 @@ from typing import Any
 
 from support.crash_loss import CrashLoss
 from support.events import ignore
+from support.fake_gossip_transport import FakeGossipTransport
+from support.memory_engine import MemoryEngine
 from support.node_settings import node_settings
 
 from ringhold.gossip.core.wire import encode
-from ringhold.gossip.ports import FakeGossipTransport, GossipRequestFailed, RequestHandler
+from ringhold.gossip.ports import GossipRequestFailed, RequestHandler
 from ringhold.node.membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap, formation_state
 from ringhold.node.membership.formation import FormationState
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.memory import MemoryEngine
 
 SEEDS = ("a:2", "b:2", "c:2")
 

@@ -10,6 +10,7 @@ from simulation.world.loop import Process
 from support.crash_loss import CrashLoss
 from support.gate import Gate
 from support.invariants import asserting_invariants
+from support.memory_engine import MemoryEngine
 from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
@@ -26,7 +27,6 @@ from ringhold.node.snapshots.throttle import SnapshotThrottle
 from ringhold.node.statemachine.contract import initial_state
 from ringhold.node.statemachine.topology import stage_initial_system_group
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import put_initial_replica
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP

@@ -5,11 +5,11 @@ from itertools import repeat
 from random import Random
 
 from msgspec import msgpack
+from support.memory_engine import MemoryEngine
 
 from ringhold.node.snapshots import chunks
 from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.tables import TableFailed, TablePart
 
 STALLED_POLLS = 30

@@ -12,6 +12,7 @@ from aiohttp import ClientSession, ClientWebSocketResponse, WSCloseCode, WSMessa
 from support.cluster_secrets import authenticator
 from support.events import ignore_log
 from support.grpc_servers import add_tls_port, make_http2_server
+from support.memory_engine import MemoryEngine
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -34,7 +35,6 @@ from ringhold.node.peers.raft_websocket import RAFT_PATH
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
 
 Kind = type[Frame] | type[RaftFrame] | type[Heartbeat]

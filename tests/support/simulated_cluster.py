@@ -11,18 +11,16 @@ from simulation.world.loop import SimulationLoop
 from simulation.world.machines import PARTITIONS, Machine
 from simulation.world.trace import Trace
 from simulation.world.wiring import Wiring
+from support.fake_device import FakeDevice
 from support.gate import Gate
 from support.invariants import asserting_invariants
+from support.memory_engine import MemoryEngine
 from support.virtual_time import eventually
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.datadir.disk_space import (
-    DiskSpace,
-    FakeDevice,
-)
+from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.node import RunningNode
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, group_of_partition
 

@@ -11,6 +11,7 @@ from typing import Any, cast
 from simulation.world.loop import Process, SimulationLoop
 from support.gate import Gate
 from support.invariants import asserting_invariants
+from support.memory_engine import MemoryEngine
 from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
@@ -33,7 +34,6 @@ from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import hosted_groups
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.placement import initial_topology

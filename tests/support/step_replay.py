@@ -13,8 +13,12 @@ from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.topology import Quota
+
+if __name__ == "__main__":  # under the release, which has a fake for its own `Engine`
+    from ringhold.node.storage.memory import MemoryEngine
+else:
+    from support.memory_engine import MemoryEngine
 
 GROUP = 7
 

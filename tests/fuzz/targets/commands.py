@@ -3,6 +3,7 @@
 from contextlib import suppress
 
 from fuzz.choices import Choices
+from support.memory_engine import MemoryEngine
 from support.stored_keys import kind_of
 
 from ringhold.api.errors import RingholdError
@@ -37,7 +38,6 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, dedupe_key, row_key
-from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1
 LIMITS = Limits()

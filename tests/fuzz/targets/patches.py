@@ -1,6 +1,7 @@
 """Patches from the request of another node, through the leader's rehearsal, to the rows of a replica."""
 
 from fuzz.choices import Choices
+from support.memory_engine import MemoryEngine
 
 from ringhold.api._internal.documents.edits import Edit, EditKind
 from ringhold.api._internal.slicing import finished
@@ -30,7 +31,6 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1
 LIMITS = Limits()

@@ -10,6 +10,7 @@ from fuzz.choices import Choices
 from support.cluster_secrets import SECRET, authenticator
 from support.events import ignore_log
 from support.fixed_progress import FixedProgress
+from support.memory_engine import MemoryEngine
 from support.network_peers import SwitchableSnapshots
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
@@ -27,7 +28,6 @@ from ringhold.node.peers.raft_exchange import RaftExchange
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.memory import MemoryEngine
 
 OWN, PEER = "b", "a"
 """The node with the lower id opens the streams."""

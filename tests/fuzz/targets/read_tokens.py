@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import KEYS, apply, log_entry, restarted
+from support.memory_engine import MemoryEngine
 
 from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token, spans_shards
 from ringhold.api._internal.wire.transactions import keys_of_transaction
@@ -15,7 +16,6 @@ from ringhold.node.statemachine import operations
 from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.operations import Command, wrap_command
 from ringhold.node.statemachine.range_checks import RangeDigest
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.transactions.requests import operations_of
 
 SHARD_KEYS = (b"{t}1", b"{t}2", b"{u}1")

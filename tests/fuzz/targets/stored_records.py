@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from fuzz.choices import Choices, encode_json
+from support.memory_engine import MemoryEngine
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
@@ -19,7 +20,6 @@ from ringhold.node.statemachine.topology import TOPOLOGY_KEY, load_topology
 from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import log_key, replica_key, row_key, split_index_key, state_key, vote_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import load_replica_record
 from ringhold.node.storage.synced_position import EnginePosition, PositionLost, read_slots
 from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology

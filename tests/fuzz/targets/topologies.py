@@ -4,6 +4,7 @@ import json
 from collections.abc import Sequence
 
 from fuzz.choices import Choices
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -11,7 +12,6 @@ from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.statemachine.topology import TopologyStateMachine, decode_change, encode_change
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.access import AccessOperation, AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.changes import TopologyChange, change_access, decommission
 from ringhold.ring.placement import initial_topology

@@ -2,6 +2,7 @@
 
 from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import ATTEMPTS, ENTRIES, FATES, GROUP, apply, log_entry, restarted, step_command
+from support.memory_engine import MemoryEngine
 from support.scrubbing import damage_in
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, Decision, GroupState, PreparedPart
@@ -11,7 +12,6 @@ from ringhold.node.statemachine.steps import part_id
 from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, prefix, state_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.transactions.parts import finish_commands
 
 

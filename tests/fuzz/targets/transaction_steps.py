@@ -4,6 +4,7 @@ from contextlib import suppress
 
 from fuzz.choices import Choices
 from fuzz.targets import commands
+from support.memory_engine import MemoryEngine
 from support.scrubbing import damage_in
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
@@ -29,7 +30,6 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.statemachine.steps import part_id
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import escape
-from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1
 KEYS = (b"k", b"l", b"m")

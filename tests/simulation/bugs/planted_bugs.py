@@ -6,6 +6,8 @@ from contextlib import AbstractContextManager, contextmanager
 from heapq import merge
 from typing import Any, TypeAlias
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.node.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.query.leader.local_query import LocalQueries, NodeAnswer
 from ringhold.node.replication.groups import Groups
@@ -17,7 +19,6 @@ from ringhold.node.statemachine.encoding import ROW
 from ringhold.node.statemachine.operations import SET, parse_command
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Bounds, Kind
-from ringhold.node.storage.memory import MemoryEngine
 
 from ..world import seams
 from ..world.patches import patched

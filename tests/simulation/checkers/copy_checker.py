@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.node.snapshots.installation import Installation
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
 from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, kind_range
-from ringhold.node.storage.memory import MemoryEngine
 
 from ..world import seams
 from ..world.patches import patched

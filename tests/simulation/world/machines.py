@@ -9,13 +9,15 @@ from math import inf
 from typing import Literal
 
 from support.crash_loss import CrashLoss
+from support.fake_device import FakeDevice
+from support.memory_engine import ColdDisk, MemoryEngine
+from support.memory_position_store import MemoryPositionStore
 from support.memory_tables import MemoryTables
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.config import local
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.context import NodeSettings
-from ringhold.node.datadir.disk_space import FakeDevice
 from ringhold.node.datadir.verification import EngineLoss, find_engine_loss, read_salvageable, stage_accepted_position
 from ringhold.node.membership.identity_conflict import IdentityConflict
 from ringhold.node.node import NodeParts, RunningNode
@@ -26,15 +28,8 @@ from ringhold.node.peers.transport import Transport
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
-from ringhold.node.storage.synced_position import (
-    EnginePosition,
-    MemoryPositionStore,
-    PositionLost,
-    StoredPosition,
-    new_engine_id,
-)
+from ringhold.node.storage.synced_position import EnginePosition, PositionLost, StoredPosition, new_engine_id
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import FEATURE_LEVEL
 

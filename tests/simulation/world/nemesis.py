@@ -8,8 +8,9 @@ from functools import partial
 from itertools import permutations
 from typing import Any
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.node.storage.engine import EngineFailed, EngineFull
-from ringhold.node.storage.memory import MemoryEngine
 
 from .clocks import SimulatedClock, random_rate
 from .disk_nemesis import DiskNemesis

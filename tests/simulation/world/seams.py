@@ -11,6 +11,8 @@ from sys import modules
 from types import ModuleType
 from typing import Any
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.api._internal.wire import merge, page_token
 from ringhold.api._internal.wire.merge import merge_page
 from ringhold.api.client._core import page_calls, watch_stream
@@ -91,7 +93,6 @@ from ringhold.node.statemachine.rehearsal import UniqueCheck
 from ringhold.node.statemachine.transactions import Transactions
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.range_deletion import delete_ranges
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.transactions import attempts, local_claims

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import pytest
 from support.events import ignore
 from support.gossip import member
+from support.memory_engine import MemoryEngine
 from support.small_cluster import NOT_SENT, PARTITIONS, REPLY_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
@@ -19,7 +20,6 @@ from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector
 from ringhold.node.snapshots.installation import InstallCounts
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import decommission
 from ringhold.ring.hashing import key_hash, partition_of
 from ringhold.ring.topology import Topology, group_of_partition

@@ -5,6 +5,7 @@ from collections.abc import Callable
 import pytest
 from support.damage import flip_bit_of_record
 from support.events import ignore
+from support.memory_engine import MemoryEngine
 from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode, small_cluster
 from support.virtual_time import eventually, virtual_time
 
@@ -19,7 +20,6 @@ from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector
 from ringhold.node.snapshots.installation import InstallCounts
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition

@@ -5,6 +5,7 @@ from contextlib import aclosing, suppress
 
 import pytest
 from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
+from support.fake_device import FakeDevice
 from support.scrapes import scrape
 from support.simulated_cluster import DEADLINE_S, SimulatedCluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -13,14 +14,7 @@ from ringhold.api.cli.views.cluster import notes
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus
 from ringhold.api.errors import Overloaded, error_for
-from ringhold.node.datadir.disk_space import (
-    DiskSpace,
-    DiskSpaceChanged,
-    DiskSpaceMonitor,
-    FakeDevice,
-    Reserve,
-    reserve_in_bytes,
-)
+from ringhold.node.datadir.disk_space import DiskSpace, DiskSpaceChanged, DiskSpaceMonitor, Reserve, reserve_in_bytes
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import CompactionSpace, EngineFailed
 

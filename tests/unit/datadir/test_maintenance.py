@@ -2,12 +2,12 @@
 
 import asyncio
 
+from support.memory_engine import MemoryEngine
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.node.datadir.maintenance import maintain_engine
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 class EngineWithWork(MemoryEngine):

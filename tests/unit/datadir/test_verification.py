@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from support.gossip import member
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_records
 
 from ringhold.gossip.core.wire import encode
@@ -30,7 +31,6 @@ from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
 from ringhold.node.storage.keyspace import vote_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
 from ringhold.node.storage.synced_position import POSITION_FILE, SLOT_DISTANCE, new_engine_id, read_position_file

@@ -2,6 +2,7 @@
 
 import pytest
 from support.client_core import set_request
+from support.memory_engine import MemoryEngine, MemoryView
 from support.small_cluster import PARTITIONS, REQUEST_LOST, small_cluster
 from support.virtual_time import virtual_time
 
@@ -12,7 +13,6 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import batches
 from ringhold.node.reading import pair_counts, queries
-from ringhold.node.storage.memory import MemoryEngine, MemoryView
 from ringhold.ring.topology import group_of_partition
 
 VALUE = bytes(10 * KIB)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 import pytest
 from aiohttp import web
 from support.cluster_secrets import gossip_routes, gossip_transport
+from support.fake_gossip_transport import FakeGossipTransport
 from support.gossip import member
 from support.polling import poll_until
 
@@ -29,7 +30,7 @@ from ringhold.gossip.core.membership import Membership
 from ringhold.gossip.core.messages import Ack, Ping, PingReq, Push
 from ringhold.gossip.core.wire import ROUTES, WireError, decode_answer, encode
 from ringhold.gossip.http import ClusterGuard
-from ringhold.gossip.ports import FakeGossipTransport, GossipTransport, RequestHandler
+from ringhold.gossip.ports import GossipTransport, RequestHandler
 from ringhold.node.runtime.clock import BootClock
 
 FAST = replace(local(), probe_interval_s=0.2, probe_timeout_s=0.1, tick_s=0.02, reconnect_interval_s=1.0)

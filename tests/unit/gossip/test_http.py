@@ -10,6 +10,7 @@ import pytest
 from aiohttp import ClientSession, web
 from support.cluster_secrets import SECRET, gossip_routes, gossip_transport
 from support.events import ignore
+from support.fake_gossip_transport import FakeGossipTransport
 from support.gossip import member
 
 from ringhold.gossip.agent import GossipAgent
@@ -20,7 +21,7 @@ from ringhold.gossip.core.membership import Membership
 from ringhold.gossip.core.messages import Ping
 from ringhold.gossip.core.wire import ROUTES, decode_answer, encode
 from ringhold.gossip.http import ID_HEADER, NAME_HEADER, PATH_PREFIX, ClusterGuard, HttpGossipTransport, routes
-from ringhold.gossip.ports import FakeGossipTransport, GossipRequestFailed
+from ringhold.gossip.ports import GossipRequestFailed
 
 NAMED = {NAME_HEADER: "demo"}
 PING = encode(Ping(member("b"), "a"))

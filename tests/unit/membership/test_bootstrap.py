@@ -9,6 +9,7 @@ from support.bootstrapping import BootstrapNetwork, BootstrappingNode
 from support.cluster_secrets import gossip_routes, gossip_transport
 from support.events import ignore, ignore_log
 from support.gate import Gate
+from support.memory_engine import MemoryEngine
 from support.network_peers import serve_http
 from support.node_settings import node_settings
 from support.ring_nodes import node_record, with_node, with_targets
@@ -23,7 +24,6 @@ from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, Rebuilt
 from ringhold.node.own_records.topology_store import ForeignTopology, TopologyStore
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import hosted_groups
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, NodeRecord, NodeState

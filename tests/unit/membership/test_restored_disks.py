@@ -5,12 +5,12 @@ from dataclasses import dataclass
 
 import grpc
 import pytest
+from support.memory_engine import MemoryEngine
 from support.network_peers import UNUSED_ADDRESS, connect_all, exchange_heartbeats, manual_streams, peers, start
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello
 from ringhold.node.own_records.reported_positions import ReportedPosition
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
 
 

@@ -8,18 +8,20 @@ from typing import Any
 
 import pytest
 from support.events import ignore_level
+from support.fake_device import FakeDevice
+from support.fake_gossip_transport import FakeGossipTransport
 from support.fixed_progress import FixedProgress
 from support.gate import Gate
 from support.manual_sessions import RecordingTransport
+from support.memory_engine import MemoryEngine
 from support.node_settings import node_settings
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.gossip.ports import FakeGossipTransport, RequestHandler
+from ringhold.gossip.ports import RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
-from ringhold.node.datadir.disk_space import FakeDevice
 from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
@@ -27,7 +29,6 @@ from ringhold.node.peers.transport import Transport
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.engine import EngineFailed
-from ringhold.node.storage.memory import MemoryEngine
 
 
 @dataclass

@@ -3,12 +3,12 @@
 import json
 
 from support.gossip import member
+from support.memory_engine import MemoryEngine
 
 from ringhold.gossip.core.wire import encode
 from ringhold.node.own_records.known_members import load_known_members, member_key
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 def test_a_stored_member_outside_of_the_limits_does_not_prevent_a_start() -> None:

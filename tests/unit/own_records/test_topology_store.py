@@ -7,6 +7,7 @@ import pytest
 from support.crash_loss import CrashLoss
 from support.events import ignore
 from support.gate import Gate
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record, node_records, with_node, with_targets
 from support.virtual_time import run_ready_tasks, virtual_time
 
@@ -15,7 +16,6 @@ from ringhold.node.own_records.topology_store import ForeignTopology, TopologyRe
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.topology import load_topology
 from ringhold.node.storage.engine import Engine, EngineFailed
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import hosted_groups
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition

@@ -9,6 +9,7 @@ import pytest
 from aiohttp import ClientSession, WSCloseCode, WSMsgType
 from support.cluster_secrets import authenticator
 from support.fixed_progress import FixedProgress
+from support.memory_engine import MemoryEngine
 from support.network_peers import (
     KINDS,
     UNUSED_ADDRESS,
@@ -37,7 +38,6 @@ from ringhold.node.peers.raft_websocket import FRAME_BYTES_MAX, RAFT_PATH, frame
 from ringhold.node.peers.streams import AcceptedStream
 from ringhold.node.peers.transport import PeerAddress, SessionEnded
 from ringhold.node.raft.validation import InvalidMessage
-from ringhold.node.storage.memory import MemoryEngine
 
 
 def of_generation(generation: int, nonce: int = 0) -> Hello:

@@ -7,6 +7,7 @@ from itertools import product
 
 import pytest
 from support.indexed_group import IndexedGroup
+from support.memory_engine import MemoryEngine
 from support.record_group import GROUP
 
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
@@ -24,8 +25,8 @@ from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SOR
 from ringhold.node.reading.filtered_queries import filtered_query
 from ringhold.node.reading.united_indexes import BranchOrder, read_as_one
 from ringhold.node.statemachine.query_spec import CountProgress, IndexBranch, PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after, make_pair
-from ringhold.node.storage.memory import MemoryEngine, WriteBatch
 
 
 class Leader:

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.rows import command_of, set_of
 from support.stopped_nodes import NEW, OLD, known_topology
 
@@ -22,7 +23,6 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 NORMAL, FROZEN, STANDBY = GroupMode.KIND_NORMAL, GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY
 

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 from support.rows import set_of
 from support.single_node_groups import propose, rows_of
@@ -22,7 +23,6 @@ from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 from support.bootstrapping import BootstrapNetwork, BootstrappingNode
 from support.events import ignore
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import remove
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import NodeState

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from support.events import ignore
 from support.gossip import member
+from support.memory_engine import MemoryEngine
 from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_records, with_node
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
@@ -27,7 +28,6 @@ from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.topology import TopologyStateMachine, TopologyWritten, encode_change
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology

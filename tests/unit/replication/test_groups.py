@@ -6,6 +6,7 @@ import pytest
 from simulation.world.loop import simulate
 from support.crash_loss import CrashLoss
 from support.gate import Gate
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, open_groups, propose, rows_of, unapplied_entries
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
@@ -19,7 +20,6 @@ from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 @virtual_time

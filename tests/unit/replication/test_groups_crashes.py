@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 from simulation.world.loop import simulate
+from support.memory_engine import MemoryEngine
 from support.rows import delete_of, set_of
 from support.single_node_groups import entries_of, leading_groups, open_groups, propose, rows_of, unapplied_entries
 from support.virtual_time import run_ready_tasks
@@ -12,7 +13,6 @@ from support.virtual_time import run_ready_tasks
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig, Replication
 from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.long
 

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from simulation.world.loop import simulate
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose
 from support.stored_keys import kind_of
@@ -18,7 +19,6 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 @pytest.fixture

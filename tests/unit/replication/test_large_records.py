@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import end_tasks, eventually, virtual_time
@@ -23,7 +24,6 @@ from ringhold.node.statemachine.operations import (
     encode_set,
     encode_touch,
 )
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.long
 

@@ -4,13 +4,13 @@ import asyncio
 
 import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.node.raft.messages import PRE_VOTE, TIMEOUT_NOW
 from ringhold.node.replication.pending import NotLeader
-from ringhold.node.storage.memory import MemoryEngine
 
 MANY = range(1, 13)
 

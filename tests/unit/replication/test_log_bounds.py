@@ -7,6 +7,7 @@ from random import Random
 import pytest
 from simulation.world.loop import simulate
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -17,7 +18,6 @@ from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.rocksdb.engine import RocksdbEngine
 from ringhold.node.storage.rocksdb.options import RocksdbConfig

@@ -2,6 +2,7 @@
 
 import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -11,7 +12,6 @@ from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.long
 

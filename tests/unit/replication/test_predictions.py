@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from support.memory_engine import MemoryEngine
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.slicing import finished
@@ -12,7 +13,6 @@ from ringhold.node.statemachine.encoding import decode_row
 from ringhold.node.statemachine.locks import Locks
 from ringhold.node.statemachine.operations import encode_set, parse_operations
 from ringhold.node.statemachine.rehearsal import Rehearsal
-from ringhold.node.storage.memory import MemoryEngine
 
 GROUP = 1
 KEYS = [b"a", b"b", b"c", b"d"]

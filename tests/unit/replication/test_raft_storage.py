@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.raft_replica import FIVE, THREE, entry
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogSummary, ReplicaRecord
@@ -21,7 +22,6 @@ from ringhold.node.replication.raft_storage import (
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, HEALTHY
 
 GROUP = 7

@@ -8,6 +8,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from support.memory_engine import MemoryEngine
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.replication.replica_sizes import REPORTED_BYTES_S, SAMPLED_RANGES_MAX, ReplicaSizes, SizeSample
@@ -17,7 +18,6 @@ from ringhold.node.statemachine.records import record_bytes
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import Engine, WriteBatch
 from ringhold.node.storage.keyspace import Kind, index_key, kind_range, row_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sampling import sample_rows
 

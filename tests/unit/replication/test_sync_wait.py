@@ -1,7 +1,8 @@
 """When the event loop waits for a sync."""
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.node.replication.sync_wait import CREDIT_MAX, MISS_COST, PAUSE_S, SyncWait
-from ringhold.node.storage.memory import MemoryEngine
 
 WAIT_S = 0.002
 

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from support.events import ignore
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
@@ -19,7 +20,6 @@ from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import replica_key, row_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import INSTALLING, load_replica_record, put_new_replica
 
 GROUP = 3

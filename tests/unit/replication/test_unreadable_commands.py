@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, virtual_time
@@ -12,7 +13,6 @@ from ringhold.node.replication.pending import Applied, LeadershipLost
 from ringhold.node.replication.replication import Replication
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 
 OF_A_NEWER_VERSION = b"\x63 and what follows"

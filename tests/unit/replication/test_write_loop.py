@@ -5,6 +5,7 @@ import asyncio
 import pytest
 from simulation.world.loop import simulate
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import set_of
 from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -13,7 +14,6 @@ from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE, VOTE,
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import EngineFailed
-from ringhold.node.storage.memory import MemoryEngine
 
 MANY = range(1, 21)
 

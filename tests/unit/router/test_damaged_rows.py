@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 from support.damage import flip_bit_of_record, replace
+from support.memory_engine import MemoryEngine
 from support.single_node_groups import leading_groups
 from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -18,7 +19,6 @@ from ringhold.node.router.failures import from_failure, to_failure
 from ringhold.node.router.retries import LOST_REPORT_S_MAX
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition

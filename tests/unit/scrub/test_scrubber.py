@@ -12,6 +12,7 @@ from simulation.world.loop import simulate
 from support.damage import flip_bit, replace
 from support.events import ignore
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 from support.rows import delete_of, set_of
 from support.scrubbing import steps_of
@@ -39,7 +40,6 @@ from ringhold.node.storage import keyspace
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.placement import initial_topology
 

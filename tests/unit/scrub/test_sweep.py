@@ -6,6 +6,7 @@ from random import Random
 import pytest
 from support.damage import flip_bit, replace
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.rows import command_of
 from support.scrubbing import damage_in, steps_of
 from support.single_node_groups import leading_groups, open_groups
@@ -25,7 +26,6 @@ from ringhold.node.statemachine.operations import encode_delete, encode_set, par
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.node.storage.keyspace import SWEEP_KEY, Bounds, Kind
-from ringhold.node.storage.memory import MemoryEngine
 
 LONG_TTL_MS = 10**9
 

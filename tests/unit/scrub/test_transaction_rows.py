@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.scrubbing import damage_in
 from support.small_cluster import NOT_SENT, REQUEST_LOST, SmallCluster, small_cluster
 from support.transacting import abandon, declare, lose, states, transact
@@ -18,7 +19,6 @@ from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, group_of, state_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.topology import group_of_partition
 
 

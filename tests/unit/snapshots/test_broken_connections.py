@@ -5,6 +5,7 @@ from contextlib import aclosing
 import pytest
 from support import network_peers
 from support.grpc_servers import SERVERS
+from support.memory_engine import MemoryEngine
 from support.network_peers import peers
 from support.polling import poll_until
 from support.raft_replica import initial_configuration
@@ -18,7 +19,6 @@ from ringhold.node.snapshots.live_transfer import LiveTransfer
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.long
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.memory_engine import MemoryEngine
 from support.raft_replica import initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, StoredRow
@@ -22,7 +23,6 @@ from ringhold.node.snapshots.chunks import (
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import Row, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 MEMBERS = initial_configuration(["a"]).encode()
 STATE = add_checksum(GroupState(applied_index=9, configuration=MEMBERS).SerializeToString())

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.raft_replica import initial_configuration
 from support.rows import set_of
 from support.single_node_groups import propose
@@ -25,7 +26,6 @@ from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.long
 

@@ -8,6 +8,7 @@ import pytest
 from simulation.world.loop import simulate
 from support.crash_loss import CrashLoss
 from support.groups_cluster import GroupsCluster, groups_cluster
+from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record, with_node
 from support.rows import set_of
 from support.single_node_groups import propose, rows_of
@@ -26,7 +27,6 @@ from ringhold.node.statemachine.topology import TopologyStateMachine, encode_cha
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import Engine, EngineFailed, Row, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.topology import SYSTEM_GROUP

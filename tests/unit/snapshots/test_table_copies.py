@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from support.groups_cluster import groups_cluster
+from support.memory_engine import MemoryEngine
 from support.memory_tables import MemoryExport, MemoryImport, MemoryTables
 from support.raft_replica import initial_configuration
 from support.rows import set_of
@@ -25,7 +26,6 @@ from ringhold.node.snapshots.table_walk import TableWalk
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import CompactionSpace, WriteBatch
 from ringhold.node.storage.keyspace import Kind, prefix, row_key, state_key
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.tables import TableFailed, TablePart
 
 KEYS = [prefix(kind, 1) + bytes([number]) for kind in (Kind.ROW, Kind.CLAIM) for number in range(25)]

@@ -4,6 +4,7 @@ from itertools import product
 
 import pytest
 from simulation.checkers.stored_state import check_outcomes
+from support.memory_engine import MemoryEngine
 from support.record_group import GROUP, START_MS, Group
 from support.scrubbing import steps_of
 
@@ -35,7 +36,6 @@ from ringhold.node.statemachine.operations import (
 )
 from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 ANN, BOB = b"ann", b"bob"
 BELOW_LEVEL, NO_USERS = None, b""

@@ -1,6 +1,7 @@
 """Replicas apply the result of a patch only to the value that it was computed from."""
 
 import pytest
+from support.memory_engine import MemoryEngine
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.statemachine.contract import UnknownCommand
@@ -22,7 +23,6 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.memory import MemoryEngine
 
 PATCH = encode_patch(b"k", encode_requested(b'{"a":1}', {}, upsert=False))
 

@@ -2,8 +2,10 @@
 
 import random
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.node.reading.sparse_ranges import FAILURES_AHEAD_MAX, SparseRanges
-from ringhold.node.storage.memory import MemoryEngine, WriteBatch
+from ringhold.node.storage.engine import WriteBatch
 
 RANGES = [(b"%03d" % number, b"%03d" % (number + 3)) for number in range(10, 210, 10)]
 

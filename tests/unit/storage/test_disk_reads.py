@@ -3,9 +3,9 @@
 from itertools import count
 
 import pytest
+from support.memory_engine import ColdDisk, MemoryEngine
 
 from ringhold.node.storage.cold_reads import ColdReadDetector
-from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 
 KEYS = [b"%d" % number for number in range(20)]
 

@@ -4,10 +4,10 @@ from collections.abc import Awaitable, Callable
 from random import Random
 
 import pytest
+from support.memory_engine import MemoryEngine
 
 from ringhold.node.storage.cache import CACHED_ROW_BYTES_MAX, CachedEngine, entry_bytes
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 class CountingEngine(MemoryEngine):

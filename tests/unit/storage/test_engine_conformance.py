@@ -7,11 +7,11 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from support.memory_engine import ColdDisk, MemoryEngine
 
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.prefetch_threads import THREADS
 from ringhold.node.storage.sequenced import SequencedEngine

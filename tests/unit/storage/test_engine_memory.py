@@ -5,9 +5,9 @@ from functools import partial
 from random import Random
 
 import pytest
+from support.memory_engine import MemoryEngine
 
 from ringhold.node.storage.engine import EngineFailed, EngineFull, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 
 
 def write(engine: MemoryEngine, *numbers: int) -> None:

@@ -3,10 +3,10 @@
 import asyncio
 
 import pytest
+from support.memory_engine import MemoryEngine
 
 from ringhold.node.storage.engine import Row, WriteBatch
 from ringhold.node.storage.keyspace import Bounds
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.range_deletion import ROWS_PER_WRITE_MAX, delete_ranges
 
 ROWS = 5_000

@@ -1,7 +1,8 @@
 """`scan_all` returns all rows of a range of any size."""
 
+from support.memory_engine import MemoryEngine
+
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.scanning import ROWS_PER_SCAN, scan_all
 
 

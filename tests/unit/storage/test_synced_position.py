@@ -9,19 +9,19 @@ from typing import Any
 
 import pytest
 from support.gate import Gate
+from support.memory_engine import MemoryEngine
+from support.memory_position_store import MemoryPositionStore
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.node.datadir.verification import find_engine_loss
 from ringhold.node.storage.checksums import Damaged, add_checksum
 from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ringhold.node.storage.synced_position import (
     POSITION_FILE,
     SLOT_BYTES,
     SLOT_DISTANCE,
     EnginePosition,
-    MemoryPositionStore,
     PositionFile,
     PositionLost,
     PositionStore,

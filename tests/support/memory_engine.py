@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import TypeAlias
 
-from .engine import (
+from ringhold.node.storage.engine import (
     CompactionSpace,
     EngineFailed,
     EngineStats,
@@ -24,10 +24,10 @@ from .engine import (
     WriteBatch,
     rows_within,
 )
-from .failure import StickyFailure
-from .keyspace import Kind
-from .prefetch_threads import THREADS
-from .tables import Tables
+from ringhold.node.storage.failure import StickyFailure
+from ringhold.node.storage.keyspace import Kind
+from ringhold.node.storage.prefetch_threads import THREADS
+from ringhold.node.storage.tables import Tables
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
 """The values that the keys of a batch had before it."""
