@@ -441,7 +441,7 @@ tests:
       - eval_time: 4m
         expr: *firing
         exp_samples:
-          - {labels: '{alertname="RingholdOutcomesNearlyFull"}', value: 1}
+          - {labels: '{alertname="RingholdOutcomesNearlyFull", instance="a"}', value: 1}
 
   - name: a restore does not end
     interval: 1m
