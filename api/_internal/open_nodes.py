@@ -6,6 +6,8 @@ can tell, by `RunningNode.is_open`.
 
 from collections.abc import Sequence
 
+from .listing import listed
+
 NAMES_SHOWN_MAX = 5
 
 FIRST_USER_COMMAND = (
@@ -21,7 +23,5 @@ def open_nodes_text(names: Sequence[str]) -> str:
     >>> open_nodes_text("abcdefg")
     'there are no users, so anyone who can connect to a, b, c, d, e and 2 more can read and change all data'
     """
-    listed = ", ".join(names[:NAMES_SHOWN_MAX])
-    if len(names) > NAMES_SHOWN_MAX:
-        listed += f" and {len(names) - NAMES_SHOWN_MAX} more"
-    return f"there are no users, so anyone who can connect to {listed} can read and change all data"
+    shown = listed(names, NAMES_SHOWN_MAX)
+    return f"there are no users, so anyone who can connect to {shown} can read and change all data"

@@ -7,12 +7,13 @@ it must ask this instead. See docs/operate/kubernetes.md, "Readiness".
 from collections.abc import Callable, Iterable
 from math import inf
 
+from ...api._internal.listing import listed
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
 from ..raft.configuration import is_quorum
 from ..raft.standing import Standing
 from ..replication.replication import Replication
-from .cluster_health import counted, listed
+from .cluster_health import counted
 from .replica_survey import knows_leader
 
 PATIENCE_S = 90.0

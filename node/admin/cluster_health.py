@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 from google.protobuf.message import DecodeError
 
+from ...api._internal.listing import listed
 from ...api.errors import format_key
 from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
@@ -32,9 +33,6 @@ from ..scrub.differences import difference_text
 from ..statemachine.dedupe import NEARLY_FULL_RATIO
 from .hot_spots import hot_spot_problems
 from .transfer_status import encode_transfer, node_name, reported_transfers, stall_text
-
-NAMES_SHOWN_MAX = 8
-"""A message lists this many names or numbers, and only counts the others."""
 
 STALLS_SHOWN_MAX = 3
 
@@ -612,16 +610,6 @@ def counted(things: Sequence[object], one: str, many: str) -> str:
     ('1 node does', '2 nodes do')
     """
     return f"{len(things)} {one if len(things) == 1 else many}"
-
-
-def listed(things: Sequence[object], shown_max: int = NAMES_SHOWN_MAX) -> str:
-    """
-    >>> listed([1, 2]), listed(range(10))
-    ('1, 2', '0, 1, 2, 3, 4, 5, 6, 7 and 2 more')
-    """
-    shown = ", ".join(map(str, things[:shown_max]))
-    omitted = len(things) - shown_max
-    return f"{shown} and {omitted} more" if omitted > 0 else shown
 
 
 def describe_healing(

@@ -9,6 +9,7 @@ random, so that the next checks do not coincide.
 from collections.abc import Callable
 from math import inf
 
+from ...api._internal.listing import listed
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
     STOP_PHASE_STOPPING,
@@ -19,7 +20,6 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...gossip.core.member import Member, MemberState
 from ..context import NodeContext
 from ..replication.replicas import ReplicaSet
-from .cluster_health import listed
 from .status import DESCRIBE_S_MAX, DescriptionCollector
 from .stop_cost import Peer, StopCost, stop_cost
 

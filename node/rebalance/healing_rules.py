@@ -11,6 +11,7 @@ from functools import cached_property
 from math import ceil
 from typing import NamedTuple
 
+from ...api._internal.listing import listed
 from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
 from ...ring.feature_levels import HEALING_LEVEL
@@ -34,8 +35,6 @@ SILENT_HOSTS_SHARE = 3
 
 PLACEMENTS_MAX = 3
 """Attempts to find a placement that fits on the disks. Each leaves out the nodes that the last one would overfill."""
-
-NAMES_SHOWN_MAX = 8
 
 
 class WaitReason(StrEnum):
@@ -380,8 +379,7 @@ def hosts_of(nodes: Iterable[NodeRecord]) -> set[tuple[str, str]]:
 
 
 def names(nodes: Collection[NodeRecord]) -> str:
-    shown = ", ".join(sorted(node.name for node in nodes)[:NAMES_SHOWN_MAX])
-    return f"{shown} and {len(nodes) - NAMES_SHOWN_MAX} more" if len(nodes) > NAMES_SHOWN_MAX else shown
+    return listed(sorted(node.name for node in nodes))
 
 
 def duration_text(seconds: float) -> str:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Container, Iterator, Mapping, Sequence
 
 from ....api._internal.indexes.time_zones import changed_zones
+from ....api._internal.listing import listed
 from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
@@ -14,7 +15,6 @@ from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
-from ...admin.cluster_health import listed
 from ...admin.health_advice import HEALTH_ADVICE
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 
