@@ -17,7 +17,7 @@ from pathlib import Path
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.replication.outcome_sweeper import ENLARGE_FROM_RATIO, INTERVAL_S
+from ringhold.node.replication.outcome_sweeper import INTERVAL_S, needs_larger_limits
 from ringhold.node.statemachine.dedupe import MINUTE_MS
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import OUTCOME_SWEEP, Command, encode_increment
@@ -61,9 +61,7 @@ class HotPartition:
         return Command(self._rng.randbytes(16), self.log_time_ms, INCREMENT, owner=b"shop", finds_anchor=True).encode()
 
     def _sweep_if_needed(self) -> bool:
-        table = self.machine.dedupe
-        is_growing = not self.machine.state.has_large_dedupe_table and table.used_ratio >= ENLARGE_FROM_RATIO
-        is_needed = is_growing or table.has_backlog(self.engine, self.log_time_ms)
+        is_needed = needs_larger_limits(self.machine) or self.machine.dedupe.has_backlog(self.engine, self.log_time_ms)
         if is_needed:
             self._apply([OUTCOME_SWEEP])
         return is_needed

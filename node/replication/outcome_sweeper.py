@@ -29,6 +29,11 @@ RECOVERED_RATIO = 0.4
 """A table that was nearly full is reported again only after it has been emptier than this."""
 
 
+def needs_larger_limits(machine: RecordStateMachine) -> bool:
+    """Whether the table of outcomes has grown enough for its first sweep, which raises its limits."""
+    return not machine.state.has_large_dedupe_table and machine.dedupe.used_ratio >= ENLARGE_FROM_RATIO
+
+
 class OutcomeSweeper:
     """Proposes one sweep at a time, for the partition that has waited longest."""
 
@@ -85,7 +90,7 @@ class OutcomeSweeper:
                 self._publish(OutcomeTableNearlyFull(group, ratio))
 
     def _needs_sweep(self, group: int, machine: RecordStateMachine, now: float) -> bool:
-        if not machine.state.has_large_dedupe_table and machine.dedupe.used_ratio >= ENLARGE_FROM_RATIO:
+        if needs_larger_limits(machine):
             return True
         log_time_ms = self._replica_set.replicas[group].log_time_ms(now)
         end_minute = first_kept_minute(log_time_ms)
