@@ -20,7 +20,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass
-from itertools import count, cycle
+from itertools import count, cycle, product
 from pathlib import Path
 from statistics import median
 from typing import Any, TypeAlias
@@ -41,6 +41,8 @@ ORDINARY_CALLERS = 16
 PAUSE_S = 0.05
 """Between two small calls, and after a large one has failed."""
 LONG_TIMEOUT_S = 60.0
+LOADS = {"burst": (0, True), "lasting": (2, True), "varied-burst": (0, False), "varied-lasting": (2, False)}
+"""The arguments `repeats` and `is_same` of each flood."""
 
 Query: TypeAlias = Callable[[AsyncClient, int, float], Awaitable[object]]
 """Runs a query, given a number and a timeout. Queries with different numbers differ, but do the same work."""
@@ -116,15 +118,29 @@ class Flood:
     large: Sequence[Sample]
     small: Sequence[Sample]
 
-    def __str__(self) -> str:
-        succeeded = sum(each.reason == OK for each in self.large)
+    @property
+    def finished_share(self) -> float:
+        """The large queries that have succeeded, of those that could have run one after another."""
         possible = min(len(self.large), self.seconds / self.alone_s)
-        failed = sum(each.reason != OK for each in self.small)
-        slowest = max(each.seconds for each in self.small) / self.alone_s
-        return (
-            f"alone {self.alone_s:.2f} s; {succeeded} large succeed ({succeeded / possible:.0%} of the possible); "
-            f"{failed} of {len(self.small)} small fail, the slowest takes {slowest:.1f} x alone"
-        )
+        return sum(each.reason == OK for each in self.large) / possible
+
+    @property
+    def slowest_small(self) -> float:
+        """The duration of the slowest small query, as a multiple of `alone_s`."""
+        return max(each.seconds for each in self.small) / self.alone_s
+
+
+def floods_text(rounds: Sequence[Flood]) -> str:
+    """The medians of the rounds, each with the worst one."""
+    shares = [each.finished_share for each in rounds]
+    waits = [each.slowest_small for each in rounds]
+    small = [sample for each in rounds for sample in each.small]
+    return (
+        f"alone {median(each.alone_s for each in rounds):.2f} s; "
+        f"{median(shares):.0%} of the possible large ones succeed (worst {min(shares):.0%}); "
+        f"the slowest small one takes {median(waits):.1f} x alone (worst {max(waits):.1f}); "
+        f"{sum(each.reason != OK for each in small)} of {len(small)} small ones fail"
+    )
 
 
 class Callers:
@@ -189,12 +205,14 @@ class Callers:
 
 
 async def measure_floods(all_callers: Mapping[str, Callers], options: argparse.Namespace) -> None:
-    for kind in options.kinds:
-        for load, repeats, is_same in (("burst", 0, True), ("varied burst", 0, False), ("lasting", 2, True)):
-            for name, callers in all_callers.items():
-                await callers.wait_for_rest()
-                flood = await callers.flood(LARGE[kind], options.patience, repeats, is_same=is_same)
-                print(f"  {kind}, {load}, {name}: {flood}", flush=True)
+    for kind, load in product(options.kinds, options.loads):
+        repeats, is_same = LOADS[load]
+        rounds: dict[str, list[Flood]] = {name: [] for name in all_callers}
+        for _, (name, callers) in product(range(options.flood_rounds), all_callers.items()):
+            await callers.wait_for_rest()
+            rounds[name].append(await callers.flood(LARGE[kind], options.patience, repeats, is_same=is_same))
+        for name, floods in rounds.items():
+            print(f"  {kind}, {load}, {name}: {floods_text(floods)}", flush=True)
 
 
 async def measure_speeds(all_callers: Mapping[str, Callers], options: argparse.Namespace) -> None:
@@ -233,6 +251,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--nodes", nargs="+", type=int, default=[1, 3])
     parser.add_argument("--parts", nargs="+", choices=("floods", "speeds"), default=["floods", "speeds"])
     parser.add_argument("--kinds", nargs="+", choices=LARGE, default=list(LARGE), help="of large queries")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS), help="of large queries")
+    parser.add_argument("--flood-rounds", type=int, default=3, help="of each load")
     parser.add_argument("--patience", type=float, default=10.0, help="their timeout, as a multiple of one alone")
     parser.add_argument("--rounds", type=int, default=9, help="of each speed")
     parser.add_argument("--seconds", type=float, default=0.5, help="of each round")
