@@ -50,6 +50,6 @@ class LaneChange(Struct, kw_only=True):
 
 
 def check_caller_present(caller: Caller) -> None:
-    """Raises RingholdError if the caller has gone. gRPC cancels the handler of such a client, REST does not."""
+    """Raises RingholdError if the caller has gone. gRPC cancels all calls of such a client, REST only queries."""
     if caller.has_gone():
         raise error_for(Reason.TIMED_OUT, "the client has gone")

@@ -17,6 +17,7 @@ from ...runtime.reclaiming import drop_tracebacks
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
+from ..admission.lane_change import check_caller_present
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
 from ..methods import KV, Method
@@ -24,6 +25,9 @@ from .models import AnswerModel
 from .problems import malformed
 
 JSON_TYPE: Final = "application/json"
+
+PRESENCE_INTERVAL_S = 0.1
+"""How often a query checks that its client is still connected."""
 
 
 def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) -> Caller:
@@ -36,6 +40,28 @@ def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) ->
         certificate=lambda: Subject.find(uris_in(request.get_extra_info("peercert"))),
         has_gone=lambda: request.transport is None or request.transport.is_closing(),
     )
+
+
+async def while_present(caller: Caller, query: Awaitable[Any]) -> Any:
+    """Await a query, but cancel it if its client goes, as gRPC does. Raises RingholdError then."""
+    loop = asyncio.get_running_loop()
+
+    def check() -> None:
+        nonlocal timer
+        if caller.has_gone():
+            presence.reschedule(loop.time())
+        else:
+            timer = loop.call_later(PRESENCE_INTERVAL_S, check)
+
+    timer = loop.call_later(PRESENCE_INTERVAL_S, check)
+    try:
+        async with asyncio.timeout(None) as presence:
+            return await query
+    except TimeoutError:
+        check_caller_present(caller)
+        raise
+    finally:
+        timer.cancel()
 
 
 class RestCall:
@@ -67,7 +93,9 @@ class RestCall:
         """Call the route's method through the dispatcher, and return its response. Raises RingholdError."""
         self.release()
         try:
-            response = await self._dispatcher.call(self._method, request, self.caller, self.timeout_s)
+            call = self._dispatcher.call(self._method, request, self.caller, self.timeout_s)
+            may_be_large_query = self._method.later_lane is not None
+            response = await (while_present(self.caller, call) if may_be_large_query else call)
         except RingholdError:
             self.is_counted = True
             raise

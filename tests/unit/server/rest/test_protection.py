@@ -15,8 +15,11 @@ from support.virtual_time import eventually
 from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.query.leader import local_query
+from ringhold.node.runtime import slices
 from ringhold.node.server import http_connections
 from ringhold.node.server.methods import METHODS, QUERIES, USAGE
+from ringhold.node.server.rest import call as rest_call
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
 from ringhold.node.server.rest.routes import ROUTES
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
@@ -199,6 +202,32 @@ async def test_the_answer_to_a_client_that_has_gone_is_freed_at_once() -> None:
                     client.send("GET /v1/kv/k?output=json")
                 await eventually(lambda: node.calls.counters.unread_answers.bytes > 6 * MIB)
             await eventually(lambda: node.is_idle and retained() < 2 * MIB)
+
+
+async def test_a_query_ends_when_its_client_has_gone_and_not_before(monkeypatch) -> None:
+    """The read never gets past its first pause, unless the test lets it."""
+    monkeypatch.setattr(rest_call, "PRESENCE_INTERVAL_S", 0.001)
+    monkeypatch.setattr(slices, "WORK_PER_SLICE", 1)
+    paused, may_continue = [], asyncio.Event()
+
+    async def pause():
+        paused.append(asyncio.get_running_loop().time())
+        await may_continue.wait()
+
+    monkeypatch.setattr(local_query, "next_idle_slice", pause)
+    query = "POST /v1/query?allow_scan=true", {"filter": {"a": 1}}
+    async with rest_node() as node:
+        await node.ask("PUT /v1/kv/k", json.dumps({"a": 1, "b": "x" * 20 * KIB}).encode())
+        async with node.connect() as client:
+            client.send(*query)
+            await eventually(lambda: paused)
+        await eventually(lambda: node.is_idle)
+
+        paused.clear()
+        answer = asyncio.ensure_future(node.ask(*query))
+        await eventually(lambda: paused and asyncio.get_running_loop().time() > paused[0] + 0.02)
+        may_continue.set()
+        assert [each["key"] for each in (await answer).json["records"]] == ["k"]
 
 
 async def begin_watch(client, query=""):
