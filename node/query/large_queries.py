@@ -60,13 +60,14 @@ class QueryWeight:
     A request may make several reads, as for an offset. Their work adds up, and the first one identifies the query.
     """
 
-    __slots__ = ("_first_read", "_has_turn", "_heaviest", "_known_large", "_lane", "_weight")
+    __slots__ = ("_first_read", "_has_left_lane", "_has_turn", "_heaviest", "_known_large", "_lane", "_weight")
 
     def __init__(self, lane: LargeLaneEntry, known_large: set[int]) -> None:
         self._lane = lane
         self._known_large = known_large
         self._first_read: tuple[QuerySpec, Sequence[int]] | None = None
         self._has_turn = False
+        self._has_left_lane = False  # it has continued without a turn
         self._weight = 0.0  # of the reads that have ended, as a multiple of the largest small query
         self._heaviest = 0.0  # the largest weight that a leader has reported for the current read
 
@@ -100,7 +101,7 @@ class QueryWeight:
         self._heaviest = 0.0
         if self._weight > 1:
             self._remember()
-        elif self._has_turn:  # it has shrunk
+        elif self._has_turn or self._has_left_lane:  # it has shrunk, or a leader's forecast was wrong
             self._known_large.discard(self._identity())
         return result
 
@@ -119,6 +120,7 @@ class QueryWeight:
 
     def _leave_small_lane(self) -> None:
         self._remember()
+        self._has_left_lane = True
         self._lane.step_aside()
 
     async def _wait_for_turn(self, wait_s_max: float | None) -> None:

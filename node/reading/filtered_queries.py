@@ -76,6 +76,7 @@ class RecordTester:
         self._rows_per_read = 1
         self._sieve: Sieve | None = None
         self._surplus_misses = 0
+        self._matched = 0
         self._yield_at = WORK_PER_STEP
         self.examined = 0
         self.rejected = 0
@@ -150,6 +151,7 @@ class RecordTester:
                         while True:
                             work += (step := next(steps))
                             if work >= self._yield_at or not step:  # NEEDS_MEMORY, or work that only the clock limits
+                                self._report(position + 1, len(matches), work, sieved)
                                 yield self._take_work(work) if step else step
                     except StopIteration as end:
                         is_match = end.value
@@ -159,14 +161,27 @@ class RecordTester:
                 if is_match and (not tests_entries or self._has_entries(pair, group, row)):
                     matches.append((pair, row if spec.result.with_records else b""))
             if work >= self._yield_at:
+                self._report(position + 1, len(matches), work, sieved)
                 yield self._take_work(work)
             if work >= TESTED_BYTES_PER_PAGE_MAX:
                 tested = position + 1
                 break
         self.work = work
         self._surplus_misses += tested - 2 * len(matches)  # misses minus matches
+        self._report(tested, len(matches), work)
         self.examined += tested
+        self._matched += len(matches)
         return tested, matches
+
+    def _report(self, tested: int, matched: int, work: int, sieved: dict[int, bool] | None = None) -> None:
+        """Publish the progress, given the counts of the current batch and the page's work.
+
+        In the middle of a `sieved` batch it does nothing, because the work includes the records that follow.
+        """
+        if (progress := self._spec.tested) is not None and sieved is None:
+            progress.examined = self.examined + tested
+            progress.matched = self._matched + matched
+            progress.work = work
 
     def _sieved(self, candidates: Sequence[Candidate]) -> Sliced[dict[int, bool] | None]:
         """The result of `Sieve.candidates`, or None if all candidates need the full test."""

@@ -232,6 +232,14 @@ class ReadBudget(Struct, frozen=True):
     """Awaited before each slice. Only the leader sets it (query/leader/running_sorts.py)."""
 
 
+class TestedRecords(Struct):
+    """How many records a filter has tested so far, how many of them have matched, and the work of that."""
+
+    examined: int = 0
+    matched: int = 0
+    work: int = 0
+
+
 class QuerySpec(Struct, frozen=True):
     """The first pairs of the `source` that pass the `test`."""
 
@@ -242,6 +250,8 @@ class QuerySpec(Struct, frozen=True):
     announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
     """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
     budget: ReadBudget = ReadBudget()
+    tested: TestedRecords | None = None
+    """If there is one, a read with a filter reports its progress there (query/leader/forecasts.py)."""
 
     def with_source(self, **changes: object) -> "QuerySpec":
         return replace(self, source=replace(self.source, **changes))

@@ -1,21 +1,29 @@
 """Finds out which reads of a leader are large, and stops some of them if too many run at once (P13).
 
 Nobody knows the work of a query in advance, so the leader counts the slices of each read. A read that exceeds the
-`small_slices` of its budget is *large*. Large reads that share the CPU all end late, so only the oldest two advance,
-and the others are *held*. A held read keeps its slot, and forty of them would leave none for small reads. The leader
-therefore stops the younger ones. Their gateways let them wait for a turn, and then ask again with a budget that forbids
-stopping (query/large_queries.py).
+`small_slices` of its budget is *large*. If forty new reads each took that many first, small ones would wait for all of
+them. So while reads compete, it is enough that a read is likely to exceed them (forecasts.py).
+
+Large reads that share the CPU all end late, so only the oldest two advance, and the others are *held*. A held read
+keeps its slot, and forty of them would leave none for small reads. The leader therefore stops the younger ones. Their
+gateways let them wait for a turn, and then ask again with a budget that forbids stopping (query/large_queries.py).
 
 A stopped read has worked in vain. So none is stopped while all are still quick, and the oldest never is.
 """
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from math import inf
 
-from ...statemachine.query_spec import ReadBudget
+from ...statemachine.query_spec import QuerySpec
+from ...storage.engine import EngineView
 from ..large_queries import ReadStopped
+from .forecasts import Forecast
 from .prefetching import Pause
+
+UNDECIDED_MAX = 2
+"""A read that has paused and is not yet large is *undecided*. With more of them, the leader acts on forecasts."""
 
 ADVANCING_MAX = 2
 """How many large reads advance at once. With two, a huge one does not block the others."""
@@ -40,10 +48,11 @@ leader, and then lose more work."""
 
 
 class LargeReads:
-    """The large reads that are running on one leader."""
+    """The large reads that are running on one leader, and the number of undecided ones."""
 
     def __init__(self) -> None:
         self._reads: list[MeteredRead] = []  # in the order in which they became large
+        self.undecided = 0
         self._crowded_until = -inf
         self._one_has_ended = asyncio.Event()
 
@@ -55,6 +64,10 @@ class LargeReads:
         if self._reads:
             self._one_has_ended.set()
             self._one_has_ended = asyncio.Event()
+
+    def needs_forecasts(self) -> bool:
+        """Whether so many reads compete that a wrong forecast costs less than waiting for the proof."""
+        return self.undecided > UNDECIDED_MAX or asyncio.get_running_loop().time() < self._crowded_until
 
     async def hold(self, read: "MeteredRead") -> None:
         """Return when the read may take its next slice. Raises ReadStopped."""
@@ -92,22 +105,29 @@ class LargeReads:
 class MeteredRead:
     """Counts the slices of one read, which pauses through `pause`. It must `end`, whatever happens."""
 
-    __slots__ = ("_is_large", "_large_reads", "_pause", "advanced_at", "budget", "slices")
+    __slots__ = ("_forecast", "_is_large", "_large_reads", "_pause", "_read", "advanced_at", "budget", "slices")
 
-    def __init__(self, *, large_reads: LargeReads, budget: ReadBudget, pause: Pause) -> None:
-        self.budget = budget
+    def __init__(
+        self, *, large_reads: LargeReads, view: EngineView, groups: Sequence[int], spec: QuerySpec, pause: Pause
+    ) -> None:
+        self.budget = spec.budget
         self.slices = 0
         self.advanced_at = -inf
         self._large_reads = large_reads
+        self._read = view, groups, spec
+        self._forecast: Forecast | None = None  # most reads need none
         self._pause = pause
         self._is_large = False
 
     async def pause(self) -> None:
         """Wait for the next slice. Raises ReadStopped."""
         budget = self.budget
+        if not self.slices:
+            self._large_reads.undecided += 1
         self.slices += 1
-        if not self._is_large and self.slices > budget.small_slices:
+        if not self._is_large and (self.slices > budget.small_slices or self._is_foreseen_as_large()):
             self._is_large = True
+            self._large_reads.undecided -= 1
             self._large_reads.add(self)
             if budget.on_large is not None:
                 budget.on_large()
@@ -120,3 +140,13 @@ class MeteredRead:
     def end(self) -> None:
         if self._is_large:
             self._large_reads.remove(self)
+        elif self.slices:
+            self._large_reads.undecided -= 1
+
+    def _is_foreseen_as_large(self) -> bool:
+        if not self._large_reads.needs_forecasts():
+            return False
+        if self._forecast is None:
+            view, groups, spec = self._read
+            self._forecast = Forecast(view=view, groups=groups, spec=spec)
+        return self._forecast.exceeds(self.budget.small_slices)

@@ -45,6 +45,7 @@ from ...runtime.supervisor import Supervisor
 from ...statemachine.query_spec import QuerySpec
 from ...storage.engine import EngineView, ViewClosed
 from ..large_queries import ReadStopped
+from .forecasts import with_progress
 from .indexed_sorts import indexed_sort
 from .kept_views import KeptView, KeptViews
 from .large_reads import LargeReads, MeteredRead
@@ -226,8 +227,10 @@ class LocalQueries:
                 await self._prefetch_seeks(groups, spec, until)
 
             # 4. Read. `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
+            if spec.test.filter is not None:
+                spec = with_progress(spec)
             steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
-            read = MeteredRead(large_reads=self._large_reads, budget=planned.budget, pause=pause)
+            read = MeteredRead(large_reads=self._large_reads, view=view, groups=groups, spec=spec, pause=pause)
             try:
                 result: Any = await with_pauses(steps, pause=read.pause, large_turns=self._large_turns, until=until)
             finally:

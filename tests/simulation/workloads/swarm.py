@@ -220,6 +220,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("SMALL_READ_MIN", 1, large_queries),
             *constants("JOINT_FACTOR", 0, large_queries),
             *constants("NEVER_STOPPED", 0, large_reads),
+            *constants("UNDECIDED_MAX", 0, large_reads),
             *constants("CHECKING_WORK_MAX", 1, batches),
             *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
             *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),

@@ -17,12 +17,14 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
+from ringhold.api._internal import slicing
 from ringhold.api.errors import error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway import leader_service
 from ringhold.node.query import large_queries
 from ringhold.node.query.leader import large_reads, local_query
+from ringhold.node.query.leader.forecasts import Forecast
 from ringhold.node.runtime import slices
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.server.admission.admission import Admission
@@ -64,7 +66,8 @@ def filtered_count(number=0):
 
 
 def filtered_page(number=0):
-    return SCAN, kv_pb2.ScanRequest(filtered={"range": {}}, filter=json.dumps({"n": {"$in": [7, 299, -1 - number]}}))
+    wanted = json.dumps({"n": {"$in": [7, 299, -1 - number]}})
+    return SCAN, kv_pb2.ScanRequest(filtered={"range": {}}, filter=wanted, limit=8)
 
 
 def aggregate(number=0):
@@ -149,6 +152,37 @@ async def test_small_queries_pass_a_burst_of_large_ones_of_which_some_finish(nod
         assert reasons(lookups + small_sorts) == {"OK"}
         assert max(each.seconds for each in lookups + small_sorts) <= 2 * alone_s
         assert sum(each.reason == "OK" for each in large) >= 4
+        assert shop.is_idle()
+
+
+@ONE_AND_THREE
+@pytest.mark.parametrize("query", [sort, filtered_count, filtered_page])
+@virtual_time
+async def test_a_burst_of_unknown_large_queries_is_recognized_before_each_has_proved_it(nodes, query, monkeypatch):
+    """The proofs would take as long as five to nine of the queries."""
+    monkeypatch.setattr(slicing, "WORK_PER_SLICE", slicing.WORK_PER_STEP)  # the least that a slice really takes
+    monkeypatch.setattr(large_queries, "SMALL_QUERY_MAX", 15)
+    async with shop_of(nodes, monkeypatch) as shop:
+        alone_s = await shop.seconds_of(*query())
+        large, lookups = await asyncio.gather(
+            shop.at_once([query(number + 1) for number in range(CALLERS)], 10 * alone_s),
+            open_loop(partial(shop.call, *lookup()), 2 / alone_s, 10 * alone_s),
+        )
+        assert reasons(lookups) == {"OK"}
+        assert max(each.seconds for each in lookups) <= 2 * alone_s
+        assert sum(each.reason == "OK" for each in large) >= 4
+        assert shop.is_idle()
+
+
+@virtual_time
+async def test_a_small_query_that_was_foreseen_as_large_is_not_remembered(monkeypatch):
+    """Or it would queue behind the large ones the next time."""
+    monkeypatch.setattr(large_reads, "UNDECIDED_MAX", 0)
+    monkeypatch.setattr(Forecast, "exceeds", lambda *_: True)
+    async with shop_of("a", monkeypatch) as shop:
+        assert (await shop.call(*sort(prefix=b"007"))).records
+        assert shop.slices
+        assert not shop.cluster.nodes["a"].gateway._known_large_queries
         assert shop.is_idle()
 
 
