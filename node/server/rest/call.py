@@ -45,6 +45,7 @@ def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) ->
 async def while_present(caller: Caller, query: Awaitable[Any]) -> Any:
     """Await a query, but cancel it if its client goes, as gRPC does. Raises RingholdError then."""
     loop = asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def check() -> None:
         nonlocal timer
