@@ -1,7 +1,7 @@
 """The part of a scrub that spans partitions: it compares the entries of unique indexes with their claims (P16).
 
 Version 0.2.0 could commit an entry without its claim, and `ringhold recover` can lose claims. Such a value is not
-protected, and two records may have it. See docs/internals/transactions.md.
+protected, and two records may have it. docs/internals/transactions.md#unique-indexes explains claims.
 
 `ClaimAudit` reads each unique index in pages. `ClaimLookup` picks the entries whose claim does not name exactly their
 record. A transaction then locks these *doubtful* ones, restores missing claims and reports duplicates.

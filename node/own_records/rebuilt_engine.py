@@ -1,7 +1,7 @@
 """The record that marks an engine as rebuilt: it replaces one that was lost or damaged.
 
 A rebuilt engine does not know which replicas the node had before, and what they had promised. The record is kept for as
-long as the engine, so that no such replica is created again. See docs/internals/formats.md.
+long as the engine, so that no such replica is created again. See docs/internals/consensus.md#lost-replicas.
 """
 
 import json

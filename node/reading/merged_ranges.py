@@ -2,7 +2,8 @@
 
 The pairs of such a query lack these leading fields, in its bounds and in its answer. So gateways merge and page them
 like any others. For example, `city in (a, b)` on an index of (city, age) has two ranges (*strands*), merged by age.
-The ranges may also be those of united indexes. See docs/internals/query-execution.md.
+The ranges may also be those of united indexes. A page token still holds a single position. See
+docs/reference/query-planning.md#large-in-lists-and-feeds.
 """
 
 from bisect import insort

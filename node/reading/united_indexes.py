@@ -2,7 +2,8 @@
 
 A pair of that index is that of a branch, with the branch's number in one byte. Without an order the number comes
 first, so one branch follows the other. With one, the pair begins with the fields of the order, and the number follows.
-A record matches only at the first of its pairs, which its row tells. See docs/internals/query-execution.md.
+A record matches only at the first of its pairs, which its row tells. See
+docs/reference/query-planning.md#or-queries-across-indexes.
 
 A leader cannot narrow a branch on its own, because a skipped entry may be the first of a record that matches another
 branch. The gateway therefore sends the narrow ranges too. For a record with one value in the field, only the entries

@@ -1,7 +1,9 @@
 """Stores the terms and sizes of the applied part of a long log, so that a start need not read its entries.
 
 Applied entries are never replaced, only deleted. So a summary stays true however old it is, also if a release that does
-not know it has used the directory since. See docs/internals/formats.md.
+not know it has used the directory since. It has the checksum of its last entry, which ties it to its log.
+
+`LogSummary` in records.proto is the format. See also CONTRIBUTING.md#where-formats-are-defined.
 """
 
 from itertools import pairwise

@@ -1,7 +1,11 @@
 """Predicts the rows after a leader's pending commands, so that many patches of a record share a group commit.
 
 A recently patched key is *followed*. A command that names one is *rehearsed*: applied in memory, before it is
-committed. See docs/internals/query-execution.md.
+committed. Writes to other keys are not slowed down. See docs/internals/query-execution.md.
+
+A write that is not followed, an expiration, a range delete, a duplicate command or a leader change can make a
+prediction wrong. A patch's guard then fails, and the leader computes its predictions again from the stored row, so that
+retries do not build on patches that are bound to fail.
 """
 
 from collections import OrderedDict

@@ -2,7 +2,9 @@
 
 Being woken takes more processor time than a sync of a fast disk does. But the sync always runs in its thread, and the
 wait has a limit. So a disk that suddenly hangs costs the loop that limit once, and heartbeats, gossip, health probes
-and signals are handled as ever (P8). See docs/internals/consensus.md#group-commit.
+and signals are handled as ever (P8).
+
+The limit is the setting `sync_wait_ms_max`. docs/internals/consensus.md#group-commit says when a node syncs.
 """
 
 from math import inf

@@ -1,7 +1,8 @@
 """An engine that keeps recently read rows in memory, so that reads of popular keys need no call to the real engine.
 
 Reads of single rows are the most frequent requests, and the engine call is half of their cost below the network. Only
-`get` uses the cache. A write removes the rows that it changes. See docs/internals/reasons.md.
+`get` uses the cache. A write removes the rows that it changes. SQLite needs it because it takes file locks for each
+point read (CONTRIBUTING.md#storage-library-pitfalls).
 """
 
 from collections import OrderedDict

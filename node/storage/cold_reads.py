@@ -1,7 +1,7 @@
 """Decides whether threads prefetch (*warm*) rows for the event loop: only while recent reads waited for the disk.
 
 A thread can't tell that, because it also waits for the interpreter lock. So now and then the loop reads a key itself,
-as a *probe*. See docs/internals/storage.md, "Cold data".
+as a *probe*. docs/internals/storage.md#cold-data says which reads are prefetched, and which still wait for the disk.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,7 +1,7 @@
 """The file locks through which the processes that use a local directory find its node, and keep it running.
 
 The kernel releases a lock when its process ends, so a killed process needs no cleanup.
-See docs/internals/architecture.md, "Local directories".
+node/local/lifetime.py describes the three locks.
 """
 
 import os

@@ -2,7 +2,10 @@
 
 Clients merge partial results and resume within pages without knowing the plan. They expect pairs in the direction of
 the first sort field, but such an index is read in the opposite one. So clients and page tokens get *mirrored* pairs,
-whose value is the whole stored pair in descending encoding. See docs/internals/query-execution.md.
+whose value is the whole stored pair in descending encoding. Clients of any release can therefore merge them.
+
+The planner derives ranges of ordinary values, and maps them to that encoding last. The encoding is specified in
+docs/internals/formats.md#descending-values.
 """
 
 from ....api._internal.indexes.index_values import ascending_value, descending_value

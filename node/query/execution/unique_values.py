@@ -3,6 +3,9 @@
 Partitions answer at different moments, so they can all lack a value that moves between records, or two can have it.
 A value's *claim* names its holder, but claims alone would miss a record that moves between two of the values. So the
 partitions are read first, and then each *doubt* is settled: a value with no record or several.
+
+A missing value is looked up through its claim, and records that appear to share a value are read again, until no doubt
+is left. A record leaves the page only if a later version of it does not belong there (P4).
 """
 
 import asyncio

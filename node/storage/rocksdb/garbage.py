@@ -2,8 +2,8 @@
 
 RocksDB counts tombstones, but does not know the size of what they hide: a thousand of them may stand for a kilobyte
 each, or for a megabyte. So the engine looks up a sample of the rows that it is about to replace. The estimate ignores
-compression and RocksDB's own compactions, and is therefore too high rather than too low. It is kept in a file, see
-docs/internals/storage.md.
+compression and RocksDB's own compactions, and is therefore too high rather than too low. It is kept in a file of the
+data directory (docs/internals/formats.md#data-directory). reclaiming.py decides by it when to compact.
 """
 
 import os

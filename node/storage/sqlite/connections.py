@@ -1,7 +1,8 @@
 """The connections to one SQLite file: one writer through sqlitedict, and read-only connections.
 
 sqlitedict owns the only writing connection, which it uses in its own thread. A read through that thread takes ten
-times as long as one on a separate read-only connection to the same file. See docs/internals/storage.md.
+times as long as one on a separate read-only connection to the same file. See
+CONTRIBUTING.md#storage-library-pitfalls.
 """
 
 import sqlite3

@@ -1,9 +1,12 @@
-"""The tables of the SQLite engine, and the statements that read and write them. See docs/internals/formats.md.
+"""The tables of the SQLite engine, and the statements that read and write them.
 
 `rows` is one tree in the order of the keys (WITHOUT ROWID). Compared with the table that sqlitedict creates, a get
 takes 5 µs instead of 6, a scan of 100 rows 40 µs instead of 120, and writes take 15 % longer. But to compare a key of
 such a tree, SQLite reads the whole row, so that a large row slows down every search that passes it. A large value is
 therefore stored in the table `large`, and its row has the id instead. Triggers delete the value with its row.
+
+Large values are separated from storage format 3 on. The table `conversion` has the key up to which those of an older
+file have been moved (maintenance.py).
 """
 
 import sqlite3
