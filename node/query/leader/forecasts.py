@@ -15,6 +15,7 @@ from ....api._internal.slicing import per_slice
 from ....api.limits import KIB
 from ...reading import aggregates
 from ...reading.pair_counts import COUNTED_PAIR_WORK
+from ...reading.queries import BYTES_PER_SCAN
 from ...statemachine.query_spec import QuerySpec, Source, TestedRecords
 from ...storage.engine import EngineView
 
@@ -51,7 +52,8 @@ class Forecast:
         if pairs_per_group > 2 * per_slice(COUNTED_PAIR_WORK):  # the sample itself would take long
             return False
         sampled = {self._groups[0], self._groups[-1]}
-        return all(has_pairs(self._view, group, spec.source, pairs_per_group) for group in sampled)
+        has_enough = has_records if scans_records(spec) else has_pairs
+        return all(has_enough(self._view, group, spec.source, pairs_per_group) for group in sampled)
 
 
 def has_foreseeable_work(spec: QuerySpec) -> bool:
@@ -91,6 +93,23 @@ def has_pairs(view: EngineView, group: int, source: Source, count: int) -> bool:
         if not count:
             return True
     return False
+
+
+def scans_records(spec: QuerySpec) -> bool:
+    """Whether the source is the records themselves, and the read looks into each of them."""
+    result = spec.result
+    needs_values = spec.test.filter is not None or result.sorting is not None or result.aggregate is not None
+    return needs_values and not spec.source.index
+
+
+def has_records(view: EngineView, group: int, source: Source, count: int) -> bool:
+    """Like `has_pairs`, but fewer records suffice if they are so large that reading them takes as long.
+
+    The engines read the values even for a scan of keys, which no size would limit.
+    """
+    ((start, end),) = source.stored_ranges([group])
+    rows = view.scan(start, end, limit=count, bytes_max=BYTES_PER_SCAN)
+    return len(rows) == count or sum([len(stored) for _, stored in rows]) >= BYTES_PER_SCAN
 
 
 def with_progress(spec: QuerySpec) -> QuerySpec:

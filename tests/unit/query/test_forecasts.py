@@ -9,9 +9,11 @@ from typing import NamedTuple
 
 import pytest
 from support.client_core import set_request
+from support.memory_engine import MemoryView
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.query.leader import large_reads
 from ringhold.node.query.leader.forecasts import Forecast
@@ -93,3 +95,31 @@ async def test_forecasts_of_generated_queries_agree_with_their_work(reads):
     assert min(len(small), len(large)) >= 20
     assert [each for each in small if each.foreseen_at] == []
     assert [each for each in large if not each.foreseen_at or each.foreseen_at > SMALL_SLICES / 2] == []
+
+
+@virtual_time
+async def test_a_sample_of_large_records_is_limited_by_their_size(reads, monkeypatch):
+    """It can't pause, and both engines read the value of each key that they scan."""
+    scan, scan_keys, sizes = MemoryView.scan, MemoryView.scan_keys, []
+
+    def measured_scan(view, *bounds, **limits):
+        rows = scan(view, *bounds, **limits)
+        sizes.append(sum(len(stored) for _, stored in rows))
+        return rows
+
+    def measured_scan_keys(view, ranges, **limits):
+        found = scan_keys(view, ranges, **limits)
+        sizes.extend(sum(map(len, view.get_many(keys))) for keys in found)
+        return found
+
+    async with small_cluster("a") as cluster:
+        value = json.dumps({"n": 1, "note": "x" * 100 * KIB}).encode()
+        for number in range(50):
+            await cluster.store(set_request(b"{ann}%02d" % number, value, {}))
+        monkeypatch.setattr(MemoryView, "scan", measured_scan)
+        monkeypatch.setattr(MemoryView, "scan_keys", measured_scan_keys)
+        sort = queries_pb2.QueryRequest(criteria={"prefix": b"{ann}", "allow_scan": True}, order_by=["n"], limit=1)
+        await cluster.nodes["a"].gateway.query(sort, cluster.deadline)
+
+    assert max(sizes) < 2 * MIB
+    assert [each.foreseen_at for each in reads] == [1]
