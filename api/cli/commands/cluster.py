@@ -45,7 +45,7 @@ def show_health(
     reason is shown. An invalid command line also exits with 2, but prints nothing to stdout.
 
     If the command can't ask the cluster, for example because its token or its TLS options are wrong, it reports that
-    error and exits with 2 at once, even with `--wait`.
+    error and exits with 2 at once, even with `--wait`, unless the node may have missed a change of users.
     """
     end = time.monotonic() + wait
     while True:

@@ -1,7 +1,8 @@
 """Refines a gateway's plan with what only the leader knows: which kinds of records its indexes have had.
 
 A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a count if it has had
-no nested arrays. The matches stay the same (P19). See docs/internals/query-execution.md.
+no nested arrays. The matches stay the same (P19). See docs/internals/query-execution.md, and for counts
+docs/reference/query-planning.md.
 """
 
 from msgspec.structs import replace
