@@ -1,13 +1,14 @@
 """Foresees that a read will be large, long before it has taken the slices that prove it (large_reads.py).
 
-Take a page of 20 matches whose first 200 records have had none, at 350 bytes of work each. At that rate it tests about
-4,000 records, which is 43 slices. So it will be large, provided that its source has that many pairs. Keys are spread
-over the groups by their hash, so the keys of two groups answer that, for a fraction of a slice.
+Take a page of 20 matches whose first 600 records have had none, at 350 bytes of work each. Even if it has only missed
+three by chance, it tests about 4,000 records, which is 43 slices. So it will be large, provided that its source has
+that many pairs. Keys are spread over the groups by their hash, so a short sample of two groups answers that.
 
 A forecast can be wrong, as when all matches come together. It only decides the order of reads, and never a result.
 """
 
 from collections.abc import Sequence
+from math import sqrt
 
 from msgspec.structs import replace
 
@@ -24,6 +25,10 @@ SORTED_RECORD_WORK = 2 * KIB
 
 SOURCE_MARGIN = 2
 """The sampled groups must have this many times the pairs of a large read, because groups differ by chance."""
+
+MATCH_DEVIATIONS = 2
+"""A page is taken to have been unlucky by this many standard deviations of its matches so far. Lower: small pages wait
+among large ones. Higher: large pages with a low limit are foreseen later."""
 
 SAMPLED_RANGES_MAX = 8
 """Of a source with many ranges, only the first ones are sampled. It then seems smaller than it is."""
@@ -75,13 +80,15 @@ def work_per_pair(spec: QuerySpec) -> int:
 
 
 def pairs_wanted(spec: QuerySpec) -> int:
-    """How many pairs the read would examine of an endless source."""
+    """How many pairs the read would examine of an endless source, at least."""
     result, limits = spec.result, spec.limits
     if result.sorting is not None:
         return result.sorting.examined_max
     if result.count_only or result.aggregate is not None or spec.tested is None:
         return limits.matches_max
-    return min(limits.examined_max, limits.matches_max * (spec.tested.examined + 1) // (spec.tested.matched + 1))
+    matched = spec.tested.matched + 1
+    matched_with_luck = matched + MATCH_DEVIATIONS * sqrt(matched)
+    return min(limits.examined_max, int(limits.matches_max * (spec.tested.examined + 1) / matched_with_luck))
 
 
 def has_pairs(view: EngineView, group: int, source: Source, count: int) -> bool:

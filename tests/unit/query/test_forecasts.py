@@ -123,3 +123,21 @@ async def test_a_sample_of_large_records_is_limited_by_their_size(reads, monkeyp
 
     assert max(sizes) < 2 * MIB
     assert [each.foreseen_at for each in reads] == [1]
+
+
+@virtual_time
+async def test_a_small_page_is_not_foreseen_as_large_because_its_first_records_miss_by_chance(reads):
+    """Beside a flood of large queries, it would wait among them, and could be refused like them."""
+    dice = random.Random(1)
+    async with small_cluster("a") as cluster:
+        await store_records(cluster, dice)
+        for _ in range(200):
+            lowest = dice.randint(0, 900)
+            wanted = json.dumps({"draw": {"$gte": lowest, "$lt": lowest + 100}})
+            keys = {"start": b"%04d" % dice.randrange(RECORDS // 3)}
+            request = kv_pb2.GetByIndexRequest(index="n", range=keys, filter=wanted, limit=20)
+            await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
+
+    small = [each for each in reads if each.slices <= 2 * SMALL_SLICES / 3]
+    assert len(small) >= 100
+    assert [each for each in small if each.foreseen_at] == []

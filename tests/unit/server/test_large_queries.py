@@ -67,7 +67,7 @@ def filtered_count(number=0):
 
 def filtered_page(number=0):
     wanted = json.dumps({"n": {"$in": [7, 299, -1 - number]}})
-    return SCAN, kv_pb2.ScanRequest(filtered={"range": {}}, filter=wanted, limit=8)
+    return SCAN, kv_pb2.ScanRequest(filtered={"range": {}}, filter=wanted, limit=24)
 
 
 def aggregate(number=0):
