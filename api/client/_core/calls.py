@@ -344,7 +344,7 @@ class Call(ABC, Generic[Result]):
             self._on_response = self._on_error = None
 
         if isinstance(event, ResponseReceived):
-            self._context.routing.mark_reachable(self._address)
+            self._context.routing.mark_reachable(self._address, now)
             budget = self._context.retry_budget
             budget.answers += 1
             budget.answered_gets += self._kind is GetRequest
@@ -562,7 +562,7 @@ class Call(ABC, Generic[Result]):
             self._tried.add(self._address)
             self._context.routing.mark_unreachable(self._address, now)
             return
-        self._context.routing.mark_reachable(self._address)
+        self._context.routing.mark_reachable(self._address, now)
         partition = self._partition()
         if partition is not None:
             self._context.routing.observe_log_time(partition, log_time_in(error), now)

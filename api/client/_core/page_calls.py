@@ -180,7 +180,7 @@ class PageCall(ReadCall[Result]):
         errors: dict[str, RingholdError] = {}
         for leader, answer in zip(self._leaders_to_ask, answers.events, strict=True):
             if isinstance(answer, ResponseReceived):
-                routing.mark_reachable(leader)
+                routing.mark_reachable(leader, now)
                 self._partial_results.append(answer.response)
             else:
                 assert isinstance(answer, AttemptFailed), "a request ends with a response or an error"

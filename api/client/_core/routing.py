@@ -96,6 +96,7 @@ class Routing:
         # The addresses to choose from (the given endpoints and the serving nodes), and their health.
         self._addresses: Sequence[str] = self._endpoints
         self._backoffs: dict[str, EndpointBackoff] = {}  # the endpoints at which this client has failed
+        self._answered_at: dict[str, float] = {}  # those that have answered, and not failed since
         self._without_quorum_until: dict[str, float] = {}  # those that answer, but have reached no quorum
         self._unresponsive: set[str] = set()  # those that gossip reports as suspect or gone
         # The partitions and the nodes, as topologies and responses have described them.
@@ -195,12 +196,17 @@ class Routing:
 
         Otherwise returns a random healthy endpoint. If there is none, prefers one that answers but had no quorum, then
         the one that becomes available first. Endpoints in `tried` are chosen only if there are no others.
+
+        After an endpoint that does not serve, the choice is the one that has answered last. During a rollout most known
+        addresses can be outdated, and a few attempts that nobody answers use up a call's time.
         """
         leader = self._state_of(partition).leader
         if leader is not None and leader not in tried and not self._is_avoided(leader, now):
             return leader
         untried = [address for address in self._addresses if address not in tried] or self._addresses
         healthy = [address for address in untried if not self._is_avoided(address, now)]
+        if any(address in self._backoffs for address in tried) and (proven := self._last_to_answer(healthy)):
+            return proven
         if healthy:
             return self._rng.choice(healthy)
         reachable = [address for address in untried if not self._is_unreachable(address, now)]
@@ -270,6 +276,7 @@ class Routing:
             self._alternatives = {each[0]: each[1] for each in node_addresses.values() if len(each) > 1}
             kept = {*self._addresses, *self._alternatives.values()}
             self._backoffs = {each: backoff for each, backoff in self._backoffs.copy().items() if each in kept}
+            self._answered_at = {each: at for each, at in self._answered_at.copy().items() if each in kept}
             self._unresponsive = {
                 serving.get(position, node.grpc_address)
                 for position, node in enumerate(topology.nodes)
@@ -394,8 +401,9 @@ class Routing:
         state = self._state_of(partition)
         return None if now - state.observed_at > self._config.anchor_age_s_max else state.log_time_ms
 
-    def mark_reachable(self, address: str) -> None:
+    def mark_reachable(self, address: str, now: float) -> None:
         """Records that the endpoint answered. This overrides the liveness in the topology."""
+        self._answered_at[address] = now
         if not self._reaches_nodes:
             self._reaches_nodes = address in self.nodes
         if self._backoffs or self._unresponsive:
@@ -405,6 +413,7 @@ class Routing:
 
     def mark_unreachable(self, address: str, now: float) -> None:
         """Avoids an endpoint that did not serve, twice as long for each failure in a row. Requests the topology."""
+        self._answered_at.pop(address, None)
         backoff = self._backoffs.setdefault(address, EndpointBackoff())
         if now >= backoff.until:  # calls that fail together count as one failure
             backoff.failures += 1
@@ -432,6 +441,11 @@ class Routing:
         if partition is None or partition >= len(self._partitions):
             return UNKNOWN_PARTITION
         return self._partitions[partition]
+
+    def _last_to_answer(self, addresses: Iterable[str]) -> str | None:
+        answered_at = self._answered_at.copy()
+        answered = [address for address in addresses if address in answered_at]
+        return max(answered, key=answered_at.__getitem__, default=None)
 
     def _is_avoided(self, address: str, now: float) -> bool:
         if not (self._backoffs or self._unresponsive or self._without_quorum_until):

@@ -62,7 +62,7 @@ def test_a_failed_endpoint_is_avoided_for_some_time() -> None:
     assert chosen(routing, now=10.0) == {"b:1"}
     assert chosen(routing, now=30.1) == {"a:1", "b:1"}
     routing.mark_unreachable("a:1", 40.0)
-    routing.mark_reachable("a:1")
+    routing.mark_reachable("a:1", 0.0)
     assert chosen(routing, now=40.0) == {"a:1", "b:1"}
 
 
@@ -82,7 +82,7 @@ def test_an_endpoint_that_is_not_alive_in_the_topology_is_avoided() -> None:
         routing.update_topology(topology(node("a"), node("b", liveness=liveness), leader=1), "s:1", 0.0)
         assert chosen(routing, partition=0) == {"a:1"}
         assert routing.choose_endpoint(0, {"a:1"}, 0.0) == "b:1"
-        routing.mark_reachable("b:1")
+        routing.mark_reachable("b:1", 0.0)
         assert chosen(routing) == {"a:1", "b:1"}
         routing.update_topology(topology(node("a"), node("b", liveness=liveness)), "s:1", 1.0)
         assert chosen(routing) == {"a:1"}
@@ -107,6 +107,19 @@ def test_untried_endpoints_are_preferred() -> None:
     routing.update_topology(topology(node("a"), node("b")), "s:1", 0.0)
     assert routing.choose_endpoint(0, {"a:1"}, 0.0) == "b:1"
     assert routing.choose_endpoint(0, {"a:1", "b:1"}, 0.0) in {"a:1", "b:1"}
+
+
+def test_after_an_unreachable_endpoint_the_one_that_has_answered_last_is_used() -> None:
+    """First attempts, and retries after an error of a node that answers, are still spread."""
+    routing = new_routing("a:1", "b:1", "c:1", "d:1")
+    routing.mark_reachable("b:1", 1.0)
+    routing.mark_reachable("c:1", 2.0)
+    assert {routing.choose_endpoint(None, {"a:1"}, 3.0) for _ in range(60)} == {"b:1", "c:1", "d:1"}
+    routing.mark_unreachable("a:1", 3.0)
+    assert chosen(routing, now=3.0) == {"b:1", "c:1", "d:1"}
+    assert {routing.choose_endpoint(None, {"a:1"}, 3.0) for _ in range(60)} == {"c:1"}
+    routing.mark_unreachable("c:1", 3.0)
+    assert {routing.choose_endpoint(None, {"a:1"}, 100.0) for _ in range(60)} == {"b:1"}
 
 
 def test_a_stale_read_uses_healthy_replicas() -> None:
@@ -221,7 +234,7 @@ def test_an_endpoint_without_a_quorum_is_avoided_until_it_completes_an_operation
         routing.observe_error(None, "a:1", error_for(reason, "why"), 1.0)
         assert chosen(routing, now=1.0, partition=0) == {"b:1"}, "although a leads the partition"
         assert routing.claim_topology_refresh(1.0), "another endpoint may know the new leader"
-        routing.mark_reachable("a:1")
+        routing.mark_reachable("a:1", 0.0)
         routing.observe_header(Header(partition=0, topology_epoch=1, stale=True), "a:1", 1.0)
         assert chosen(routing, now=5.9, partition=0) == {"b:1"}
         assert chosen(routing, now=6.0, partition=0) == {"a:1"}
@@ -300,7 +313,7 @@ def test_a_node_with_a_new_ip_is_called_there() -> None:
     """DNS may still give the old one. If the new one fails, the name is tried, even without another topology."""
     routing = new_routing("service:1")
     routing.update_topology(pods("10.0.0.1", "10.0.0.2", "10.0.0.3"), "service:1", 0.0)
-    routing.mark_reachable("b:1")
+    routing.mark_reachable("b:1", 0.0)
     routing.update_topology(pods("10.0.0.4", "10.0.0.2", "no address"), "b:1", 0.0)
     assert chosen(routing) == {"service:1", "a:1@10.0.0.4", "b:1", "c:1"}
     assert chosen(routing, partition=0) == {"a:1@10.0.0.4"}
@@ -315,7 +328,7 @@ def test_a_client_behind_a_load_balancer_tries_no_ip() -> None:
     """In its network, the addresses of the nodes may belong to other machines."""
     routing = new_routing("balancer:1")
     for ip in ("10.0.0.1", "10.0.0.4"):
-        routing.mark_reachable("balancer:1")
+        routing.mark_reachable("balancer:1", 0.0)
         routing.update_topology(pods(ip, "10.0.0.2", "10.0.0.3"), "balancer:1", 0.0)
         routing.mark_unreachable("a:1", 0.0)
     assert chosen(routing, now=100.0) == {"balancer:1", "a:1", "b:1", "c:1"}
