@@ -391,6 +391,8 @@ class Routing:
         """Records an error that a reachable endpoint returned, and the partition that it concerns, if any."""
         if partition is not None and partition < len(self._partitions):
             self._partitions[partition].is_failing = isinstance(error, Unavailable | InDoubt)
+        if error.reason == Reason.OVERLOADED and self._reaches_nodes:  # or it would get every further retry
+            self._answered_at.pop(address, None)
         if error.reason in NO_QUORUM_ERRORS:  # another endpoint may know new leaders
             self._without_quorum_until[address] = now + self._config.no_quorum_backoff_s
             LOGGER.debug("avoiding %s for %.1f s: it has no quorum", address, self._config.no_quorum_backoff_s)

@@ -1,0 +1,53 @@
+"""Where a client goes after an address that does not answer (P6)."""
+
+import random
+
+from support.client_core import error
+
+from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest, Sleep, SleepEnded
+from ringhold.api.client._core.client_core import ClientCore
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
+
+SERVICE = "service:1"
+
+
+def topology(nodes, *, has_leader=True):
+    """One partition, which the last node leads."""
+    leadership = {"leader": nodes - 1, "log_time_ms": 1} if has_leader else {}
+    return cluster_pb2.TopologyResponse(
+        cluster_id="c",
+        epoch=1,
+        nodes=[{"id": f"n{each}", "grpc_address": f"n{each}:1", "state": "NODE_STATE_NORMAL"} for each in range(nodes)],
+        partitions=[{"replicas": range(nodes - 3, nodes), **leadership}],
+    )
+
+
+def new_core(nodes, seed):
+    core = ClientCore(endpoints=[SERVICE], timeout=10.0, config=None, rng=random.Random(seed))
+    core.routing.update_topology(topology(nodes), SERVICE, 0.0)
+    core.routing.mark_reachable(SERVICE, 0.0)
+    return core
+
+
+def run_query(core, nodes, failure_at, consistency=kv_pb2.CONSISTENCY_UNSPECIFIED):
+    """Returns the last effect. `failure_at(address)` is the reason for which an endpoint fails, if any."""
+    call, now = core.query(queries_pb2.QueryRequest(consistency=consistency), 10.0, lambda page: page), 1.0
+    effect = call.start(now)
+    while isinstance(effect, SendRequest | Sleep):
+        if isinstance(effect, Sleep):
+            now, event = now + effect.seconds, SleepEnded()
+        elif (reason := failure_at(effect.address)) == "NO_ANSWER":
+            now, event = now + min(effect.timeout_s, effect.silence_s), AttemptFailed(error(reason))
+        elif isinstance(effect.request, cluster_pb2.TopologyRequest):
+            event = ResponseReceived(topology(nodes))
+        else:
+            event = AttemptFailed(error(reason)) if reason else ResponseReceived(queries_pb2.QueryResponse())
+        effect = call.handle(event, now)
+    return effect
+
+
+def test_a_query_leaves_an_overloaded_gateway_although_that_has_answered_last():
+    for seed in range(20):
+        core = new_core(3, seed)
+        core.routing.mark_reachable("n1:1", 0.5)
+        assert isinstance(run_query(core, 3, {"n0:1": "NO_ENDPOINT", "n1:1": "OVERLOADED"}.get), Finish), seed
