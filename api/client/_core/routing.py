@@ -191,28 +191,40 @@ class Routing:
             return ()
         return leaders
 
-    def choose_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
+    def choose_endpoint(
+        self, partition: int | None, tried: Collection[str], now: float, *, prefers_proven: bool = True
+    ) -> str:
         """Returns the leader of the partition if it is known, healthy and untried.
 
         Otherwise returns a random healthy endpoint. If there is none, prefers one that answers but had no quorum, then
         the one that becomes available first. Endpoints in `tried` are chosen only if there are no others.
 
-        After an endpoint that does not serve, the choice is the one that has answered last. During a rollout most known
-        addresses can be outdated, and a few attempts that nobody answers use up a call's time.
+        With `prefers_proven`, a `proven_endpoint` comes before a random one.
         """
         leader = self._state_of(partition).leader
         if leader is not None and leader not in tried and not self._is_avoided(leader, now):
             return leader
+        if prefers_proven and (proven := self.proven_endpoint(tried, now)):
+            return proven
         untried = [address for address in self._addresses if address not in tried] or self._addresses
         healthy = [address for address in untried if not self._is_avoided(address, now)]
-        if any(address in self._backoffs for address in tried) and (proven := self._last_to_answer(healthy)):
-            return proven
         if healthy:
             return self._rng.choice(healthy)
         reachable = [address for address in untried if not self._is_unreachable(address, now)]
         if leader in reachable:
             return leader
         return self._rng.choice(reachable) if reachable else min(untried, key=self._avoided_until)
+
+    def proven_endpoint(self, tried: Collection[str], now: float) -> str | None:
+        """After an endpoint that does not serve: the healthy one that has answered last, if any.
+
+        During a rollout most known addresses can be outdated, and a few attempts that nobody answers use up a call's
+        time.
+        """
+        if not any(address in self._backoffs for address in tried):
+            return None
+        untried = [address for address in self._addresses if address not in tried] or self._addresses
+        return self._last_to_answer(address for address in untried if not self._is_avoided(address, now))
 
     def healthy_replicas(self, partition: int | None, tried: Collection[str], now: float) -> list[str]:
         """The healthy and untried replicas of a partition. Without one, any node qualifies, in random order."""

@@ -3,7 +3,9 @@
 import random
 
 from support.client_core import error
+from support.virtual_time import virtual_time
 
+from ringhold.api.client._async.watchdog import LEADER_RECHECK_S, AsyncWatchdog
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
@@ -51,3 +53,26 @@ def test_a_query_leaves_an_overloaded_gateway_although_that_has_answered_last():
         core = new_core(3, seed)
         core.routing.mark_reachable("n1:1", 0.5)
         assert isinstance(run_query(core, 3, {"n0:1": "NO_ENDPOINT", "n1:1": "OVERLOADED"}.get), Finish), seed
+
+
+class CutOffHost:
+    """The service's channel leads to n0, which has lost the other nodes."""
+
+    def __init__(self):
+        self.probes = []
+        self.start_probe = self.probes.append
+
+    async def send_probe(self, send):
+        return ResponseReceived(topology(3, has_leader=send.address not in (SERVICE, "n0:1")))
+
+
+@virtual_time
+async def test_the_watchdog_asks_other_witnesses_than_the_endpoint_that_has_answered_last():
+    routing, host, now = new_core(3, seed=1).routing, CutOffHost(), 5.0
+    routing.mark_unreachable("n0:1", 0.0)
+    watchdog = AsyncWatchdog(host=lambda: host, routing=routing, now=lambda: now)
+    send = SendRequest("n0:1", kv_pb2.GetRequest(), 10.0, silence_s=1.0)
+    while not watchdog.is_cut_off(send, 4.0, now):
+        assert now < 8.0
+        await host.probes.pop()()
+        now += LEADER_RECHECK_S
