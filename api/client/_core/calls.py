@@ -545,7 +545,8 @@ class Call(ABC, Generic[Result]):
         if self._proximity is not None and self._kind is not TopologyRequest:  # the nearest node may be cut off
             self._chosen_at = now
             if replicas := routing.healthy_replicas(partition, self._tried, now):
-                return self._proximity.choose(replicas, self._context.rng)
+                proven = routing.proven_endpoint(self._tried, now, preferred=replicas)
+                return proven or self._proximity.choose(replicas, self._context.rng)
         return routing.choose_endpoint(partition, self._tried, now)
 
     def _may_coalesce(self, partition: int | None) -> bool:

@@ -215,16 +215,17 @@ class Routing:
             return leader
         return self._rng.choice(reachable) if reachable else min(untried, key=self._avoided_until)
 
-    def proven_endpoint(self, tried: Collection[str], now: float) -> str | None:
+    def proven_endpoint(self, tried: Collection[str], now: float, preferred: Iterable[str] = ()) -> str | None:
         """After an endpoint that does not serve: the healthy one that has answered last, if any.
 
         During a rollout most known addresses can be outdated, and a few attempts that nobody answers use up a call's
-        time.
+        time. If one of the `preferred` has answered, the choice is among those.
         """
         if not any(address in self._backoffs for address in tried):
             return None
         untried = [address for address in self._addresses if address not in tried] or self._addresses
-        return self._last_to_answer(address for address in untried if not self._is_avoided(address, now))
+        healthy = [address for address in untried if not self._is_avoided(address, now)]
+        return self._last_to_answer(preferred) or self._last_to_answer(healthy)
 
     def healthy_replicas(self, partition: int | None, tried: Collection[str], now: float) -> list[str]:
         """The healthy and untried replicas of a partition. Without one, any node qualifies, in random order."""

@@ -2,6 +2,7 @@
 
 import random
 
+import pytest
 from support.client_core import error
 from support.virtual_time import virtual_time
 
@@ -53,6 +54,14 @@ def test_a_query_leaves_an_overloaded_gateway_although_that_has_answered_last():
         core = new_core(3, seed)
         core.routing.mark_reachable("n1:1", 0.5)
         assert isinstance(run_query(core, 3, {"n0:1": "NO_ENDPOINT", "n1:1": "OVERLOADED"}.get), Finish), seed
+
+
+@pytest.mark.parametrize("nodes", [3, 9])
+@pytest.mark.parametrize("consistency", [kv_pb2.CONSISTENCY_UNSPECIFIED, kv_pb2.CONSISTENCY_STALE])
+def test_a_query_returns_to_the_given_endpoint_if_no_node_answers_at_its_own_address(nodes, consistency):
+    silent = {f"n{each}:1": "NO_ANSWER" for each in range(nodes)}
+    for seed in range(20):
+        assert isinstance(run_query(new_core(nodes, seed), nodes, silent.get, consistency), Finish), seed
 
 
 class CutOffHost:
