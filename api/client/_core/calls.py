@@ -593,12 +593,14 @@ class Call(ABC, Generic[Result]):
             self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
         if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
             self._tried.add(self._address)
+        out_of_reach = routing.nodes_out_of_reach()
+        self._tried.update(out_of_reach)
 
         should_fail_over = error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX
         if should_fail_over and routing.has_untried(self._tried) and (not is_unanswered or budget.take_retry(now)):
             return self._next_step(now)
         if not routing.has_untried(self._tried):
-            self._tried.clear()  # after the pause, every endpoint gets another chance
+            self._tried.intersection_update(out_of_reach)  # after the pause, all others get another chance
         return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
 
     def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:

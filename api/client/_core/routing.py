@@ -39,6 +39,12 @@ UNRESPONSIVE = (*GONE, cluster_pb2.LIVENESS_SUSPECT)
 NO_QUORUM_ERRORS = frozenset({Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE})
 """Reasons of the errors that an endpoint returns if it has lost its connections to the other nodes."""
 
+OUT_OF_REACH_NODES_MIN = 2
+"""A client that has failed at this many nodes, and has never reached one, is probably behind a load balancer."""
+
+TRUSTED_ENDPOINT_FAILURES_MAX = 3
+"""After more failures in a row at each given endpoint, which take about three seconds, such a client tries the nodes."""
+
 FIRST_CONTACT_S = 0.1
 """How long an endpoint has to name the cluster at the first contact, before another call asks one too."""
 
@@ -242,6 +248,19 @@ class Routing:
 
     def has_replica(self, partition: int | None, address: str) -> bool:
         return address in self._state_of(partition).replicas
+
+    def nodes_out_of_reach(self) -> Collection[str]:
+        """The addresses of all nodes if it seems that only the given endpoints lead to them, and otherwise none.
+
+        A firewall may drop what is sent to those addresses, so that retries there would use up a call's time.
+        """
+        nodes, backoffs = self.nodes, self._backoffs.copy()
+        if self._reaches_nodes or any(each in nodes for each in self._endpoints):
+            return ()
+        if sum(each in backoffs for each in nodes) < OUT_OF_REACH_NODES_MIN:
+            return ()
+        failures = min(backoffs.get(each, EndpointBackoff()).failures for each in self._endpoints)
+        return nodes.keys() if failures <= TRUSTED_ENDPOINT_FAILURES_MAX else ()
 
     def has_untried(self, tried: Collection[str]) -> bool:
         return any(address not in tried for address in self._addresses)

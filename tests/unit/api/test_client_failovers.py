@@ -64,6 +64,33 @@ def test_a_query_returns_to_the_given_endpoint_if_no_node_answers_at_its_own_add
         assert isinstance(run_query(new_core(nodes, seed), nodes, silent.get, consistency), Finish), seed
 
 
+def core_that_has_failed_at_two_nodes(seed):
+    core = new_core(9, seed)
+    core.routing.mark_unreachable("n0:1", 0.0)
+    core.routing.mark_unreachable("n1:1", 0.0)
+    return core
+
+
+@pytest.mark.parametrize("reason", ["CONNECTION_LOST", "NO_QUORUM"])
+def test_a_client_that_reaches_no_node_retries_at_its_load_balancer(reason):
+    """The node behind it has died or is cut off, and the next request gets another one."""
+    for seed in range(20):
+        failures = [reason]
+
+        def failure_at(address, failures=failures):
+            if address != SERVICE:
+                return "NO_ANSWER"
+            return failures.pop() if failures else None
+
+        assert isinstance(run_query(core_that_has_failed_at_two_nodes(seed), 9, failure_at), Finish), seed
+
+
+def test_a_client_whose_given_endpoint_stays_down_tries_the_nodes_after_all():
+    down = dict.fromkeys([SERVICE, "n0:1", "n1:1"], "NO_ENDPOINT")
+    for seed in range(20):
+        assert isinstance(run_query(core_that_has_failed_at_two_nodes(seed), 9, down.get), Finish), seed
+
+
 class CutOffHost:
     """The service's channel leads to n0, which has lost the other nodes."""
 
