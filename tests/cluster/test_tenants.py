@@ -12,6 +12,7 @@ from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
 from ringhold.api.cli.views.cluster import outcome_lines
+from ringhold.node.statemachine.dedupe import LARGE_BYTES_FACTOR
 
 pytestmark = pytest.mark.long
 
@@ -76,7 +77,7 @@ def test_the_status_shows_who_fills_a_table_of_outcomes(clients: dict[str, Clien
     for _ in range(3):
         ann.transact().then(Get(key), Get(key)).commit()
     assert 0 < clients["root"].admin.status().nodes[0].outcomes.bytes < 100_000
-    for _ in range(34):
+    for _ in range(34 * LARGE_BYTES_FACTOR):  # the leader enlarges the table on the way
         ann.transact().then(Get(key), Get(key), Touch(key, ttl=1000)).commit()
     status = clients["root"].admin.status()
     partition = ann.admin.explain(key).partition

@@ -235,7 +235,8 @@ class Case:
     def is_determined(self, item):
         """Whether the guide promises that an item gets its own tag, or none if it is new."""
         if item.tag is None:
-            return self.shape == "id" or self.way == "patch"
+            may_fit_a_removed_one = self.way != "patch" or "remove" in self.edits
+            return self.shape == "id" or not may_fit_a_removed_one
         before = items_of(self.before)[item.tag].values
         has_key = self.shape == "key" and item.values["sku"] == before["sku"]
         has_loaded_value = any(item.values[name] == each for name, each in before.items() if name != "count")
