@@ -43,7 +43,7 @@ OUT_OF_REACH_NODES_MIN = 2
 """A client that has failed at this many nodes, and has never reached one, is probably behind a load balancer."""
 
 TRUSTED_ENDPOINT_FAILURES_MAX = 3
-"""After more failures in a row at each given endpoint, which take about three seconds, such a client tries the nodes."""
+"""After more failures in a row at each given endpoint, which take up to 3.5 s, such a client tries the nodes again."""
 
 FIRST_CONTACT_S = 0.1
 """How long an endpoint has to name the cluster at the first contact, before another call asks one too."""

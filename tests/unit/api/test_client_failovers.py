@@ -41,7 +41,7 @@ def run_query(core, nodes, failure_at, consistency=kv_pb2.CONSISTENCY_UNSPECIFIE
             now, event = now + effect.seconds, SleepEnded()
         elif (reason := failure_at(effect.address)) == "NO_ANSWER":
             now, event = now + min(effect.timeout_s, effect.silence_s), AttemptFailed(error(reason))
-        elif isinstance(effect.request, cluster_pb2.TopologyRequest):
+        elif isinstance(effect.request, cluster_pb2.TopologyRequest) and reason != "NO_ENDPOINT":
             event = ResponseReceived(topology(nodes))
         else:
             event = AttemptFailed(error(reason)) if reason else ResponseReceived(queries_pb2.QueryResponse())
@@ -82,7 +82,10 @@ def test_a_client_that_reaches_no_node_retries_at_its_load_balancer(reason):
                 return "NO_ANSWER"
             return failures.pop() if failures else None
 
-        assert isinstance(run_query(core_that_has_failed_at_two_nodes(seed), 9, failure_at), Finish), seed
+        core = core_that_has_failed_at_two_nodes(seed)
+        core.routing.update_topology(topology(9), SERVICE, 0.5)  # or a request for it would get the failure
+        assert isinstance(run_query(core, 9, failure_at), Finish), seed
+        assert not failures
 
 
 def test_a_client_whose_given_endpoint_stays_down_tries_the_nodes_after_all():
