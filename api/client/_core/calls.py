@@ -15,7 +15,7 @@ to another endpoint or pauses, until the deadline. Retries that could worsen an 
 
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -57,6 +57,11 @@ ATTEMPT_S_MAX = 3_600.0
 
 FAILOVERS_MAX = 4
 """The number of unreachable endpoints after which a call pauses before it tries the next one."""
+
+GIVEN_ENDPOINT_PAUSES_MAX = 8
+GIVEN_ENDPOINT_TIME_SHARE = 0.5
+"""If the nodes seem out of reach, a call returns to given endpoints that have failed, but only this often, and in this
+first part of its time. The rest is for the nodes, because a given endpoint may be another name of a lost one."""
 
 UNADAPTED_LEVEL_MIN = max(VALUES_LEVEL, PYTHON_PATTERNS_LEVEL)
 """From this feature level on, a cluster understands requests as they are. See `_adapt_to_feature_level`."""
@@ -510,11 +515,15 @@ class Call(ABC, Generic[Result]):
         effect = self._attempt(now)
 
         may_be_held_back = bool(budget.held_until) and isinstance(effect, SendRequest) and not history.has_other_failure
-        history.was_held_back = may_be_held_back and budget.is_held(self._kind, self._address, now)
+        history.was_held_back = may_be_held_back and budget.is_held(self._hold_key(), now)
         if history.was_held_back:
             message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
             return self.handle(AttemptFailed(error_for(Reason.OVERLOADED, message, {"retry_after_ms": "100"})), now)
         return effect
+
+    def _hold_key(self) -> Hashable:
+        """A refusal holds back only requests with the same key, so that of a large query spares the small ones."""
+        return self._kind, self._window, self._address
 
     def _has_time(self, now: float) -> bool:
         return self._deadline - now >= ATTEMPT_S_MIN
@@ -541,13 +550,17 @@ class Call(ABC, Generic[Result]):
         return self._request_to(self._address, request, timeout_s, left_s, may_coalesce)
 
     def _choose_endpoint(self, partition: int | None, now: float) -> str:
-        routing = self._context.routing
+        routing, avoided = self._context.routing, self._tried
+        if self._history.has_other_failure:
+            with_nodes = avoided.union(routing.nodes_out_of_reach())
+            if routing.has_untried(with_nodes):  # a given endpoint is left
+                avoided = with_nodes
         if self._proximity is not None and self._kind is not TopologyRequest:  # the nearest node may be cut off
             self._chosen_at = now
-            if replicas := routing.healthy_replicas(partition, self._tried, now):
-                proven = routing.proven_endpoint(self._tried, now, preferred=replicas)
+            if replicas := routing.healthy_replicas(partition, avoided, now):
+                proven = routing.proven_endpoint(avoided, now, preferred=replicas)
                 return proven or self._proximity.choose(replicas, self._context.rng)
-        return routing.choose_endpoint(partition, self._tried, now)
+        return routing.choose_endpoint(partition, avoided, now)
 
     def _may_coalesce(self, partition: int | None) -> bool:
         """Whether the chosen endpoint can probably answer without asking another node."""
@@ -593,15 +606,22 @@ class Call(ABC, Generic[Result]):
             self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
         if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
             self._tried.add(self._address)
-        out_of_reach = routing.nodes_out_of_reach()
-        self._tried.update(out_of_reach)
+        out_of_reach = routing.nodes_out_of_reach() if self._may_return_to_given_endpoints(error, now) else ()
+        has_untried = routing.has_untried(self._tried.union(out_of_reach))
 
         should_fail_over = error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX
-        if should_fail_over and routing.has_untried(self._tried) and (not is_unanswered or budget.take_retry(now)):
+        if should_fail_over and has_untried and (not is_unanswered or budget.take_retry(now)):
             return self._next_step(now)
-        if not routing.has_untried(self._tried):
+        if not has_untried:
             self._tried.intersection_update(out_of_reach)  # after the pause, all others get another chance
         return self._pause(number_in(error.details, "retry_after_ms") or 0, now)
+
+    def _may_return_to_given_endpoints(self, error: RingholdError, now: float) -> bool:
+        """Whether the call can afford to repeat a given endpoint before it has tried the nodes."""
+        if error.reason == Reason.NO_ANSWER and self._address not in self._context.routing.nodes:
+            return False  # another silence, twice as long, could use up the time
+        is_early = self._deadline - now >= (1 - GIVEN_ENDPOINT_TIME_SHARE) * self._timeout_s
+        return is_early and self._history.pauses < GIVEN_ENDPOINT_PAUSES_MAX
 
     def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
         """Pauses for at least as long as the overloaded node has asked, or gives up if the retry budget is exhausted.
@@ -618,7 +638,7 @@ class Call(ABC, Generic[Result]):
             budget.record_refused_call(now, is_get=self._kind is GetRequest)
         if self._is_out_of_budget(now):
             if not history.was_held_back:  # only the node's own refusal holds back further requests
-                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
+                budget.held_until[self._hold_key()] = now + retry_after_ms / 1000
             return self._on_deadline()
         self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
         return self._pause(retry_after_ms, now)

@@ -42,9 +42,6 @@ NO_QUORUM_ERRORS = frozenset({Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLE
 OUT_OF_REACH_NODES_MIN = 2
 """A client that has failed at this many nodes, and has never reached one, is probably behind a load balancer."""
 
-TRUSTED_ENDPOINT_FAILURES_MAX = 3
-"""After more failures in a row at each given endpoint, which take up to 3.5 s, such a client tries the nodes again."""
-
 FIRST_CONTACT_S = 0.1
 """How long an endpoint has to name the cluster at the first contact, before another call asks one too."""
 
@@ -254,13 +251,10 @@ class Routing:
 
         A firewall may drop what is sent to those addresses, so that retries there would use up a call's time.
         """
-        nodes, backoffs = self.nodes, self._backoffs.copy()
+        nodes = self.nodes
         if self._reaches_nodes or any(each in nodes for each in self._endpoints):
             return ()
-        if sum(each in backoffs for each in nodes) < OUT_OF_REACH_NODES_MIN:
-            return ()
-        failures = min(backoffs.get(each, EndpointBackoff()).failures for each in self._endpoints)
-        return nodes.keys() if failures <= TRUSTED_ENDPOINT_FAILURES_MAX else ()
+        return nodes.keys() if sum(each in self._backoffs for each in nodes) >= OUT_OF_REACH_NODES_MIN else ()
 
     def has_untried(self, tried: Collection[str]) -> bool:
         return any(address not in tried for address in self._addresses)

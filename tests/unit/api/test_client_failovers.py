@@ -94,6 +94,17 @@ def test_a_client_whose_given_endpoint_stays_down_tries_the_nodes_after_all():
         assert isinstance(run_query(core_that_has_failed_at_two_nodes(seed), 9, down.get), Finish), seed
 
 
+@pytest.mark.parametrize("reason", ["NO_ANSWER", "NO_QUORUM"])
+def test_a_client_leaves_a_given_endpoint_that_is_another_name_of_a_lost_node(reason):
+    """The client has failed at the other nodes before, but they answer again."""
+    lost = dict.fromkeys([SERVICE, "n0:1"], reason)
+    for seed in range(100):
+        core = new_core(3, seed)
+        core.routing.mark_unreachable("n1:1", -60.0)
+        core.routing.mark_unreachable("n2:1", -60.0)
+        assert isinstance(run_query(core, 3, lost.get), Finish), seed
+
+
 class CutOffHost:
     """The service's channel leads to n0, which has lost the other nodes."""
 
