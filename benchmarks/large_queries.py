@@ -20,7 +20,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from dataclasses import dataclass
-from itertools import count, cycle, product
+from itertools import count, cycle, islice, product
 from pathlib import Path
 from statistics import median
 from typing import Any, TypeAlias
@@ -144,7 +144,7 @@ def floods_text(rounds: Sequence[Flood]) -> str:
 
 
 class Callers:
-    """The clients of one cluster, which know as little of each other as those of separate programs."""
+    """The callers of one cluster. Separate clients know as little of each other as those of separate programs."""
 
     def __init__(self, cluster: Cluster, clients: Sequence[AsyncClient]) -> None:
         self._cluster = cluster
@@ -235,10 +235,11 @@ async def measure(clusters: Mapping[str, Cluster], options: argparse.Namespace) 
     async with AsyncExitStack() as stack:
         all_callers = {}
         for name, cluster in clusters.items():
-            clients = [await stack.enter_async_context(AsyncClient(cluster.addresses)) for _ in range(CALLERS + 1)]
+            wanted = 1 if options.one_client else options.callers + 1
+            clients = [await stack.enter_async_context(AsyncClient(cluster.addresses)) for _ in range(wanted)]
             for client in clients:  # they connect
                 await SMALL["page of 100"](client, 0, LONG_TIMEOUT_S)
-            all_callers[name] = Callers(cluster, clients)
+            all_callers[name] = Callers(cluster, list(islice(cycle(clients), options.callers + 1)))
         if "speeds" in options.parts:
             await measure_speeds(all_callers, options)
         if "floods" in options.parts:
@@ -252,6 +253,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument("--parts", nargs="+", choices=("floods", "speeds"), default=["floods", "speeds"])
     parser.add_argument("--kinds", nargs="+", choices=LARGE, default=list(LARGE), help="of large queries")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=list(LOADS), help="of large queries")
+    parser.add_argument("--callers", type=int, default=CALLERS, help="of large queries")
+    parser.add_argument("--one-client", action="store_true", help="for all callers, as in one application")
     parser.add_argument("--flood-rounds", type=int, default=3, help="of each load")
     parser.add_argument("--patience", type=float, default=10.0, help="their timeout, as a multiple of one alone")
     parser.add_argument("--rounds", type=int, default=9, help="of each speed")
