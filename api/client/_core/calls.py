@@ -15,7 +15,7 @@ to another endpoint or pauses, until the deadline. Retries that could worsen an 
 
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -515,11 +515,15 @@ class Call(ABC, Generic[Result]):
         effect = self._attempt(now)
 
         may_be_held_back = bool(budget.held_until) and isinstance(effect, SendRequest) and not history.has_other_failure
-        history.was_held_back = may_be_held_back and budget.is_held(self._kind, self._address, now)
+        history.was_held_back = may_be_held_back and budget.is_held(self._hold_key(), now)
         if history.was_held_back:
             message = f"{self._address} is overloaded and has just refused such a request; this one was not sent"
             return self.handle(AttemptFailed(error_for(Reason.OVERLOADED, message, {"retry_after_ms": "100"})), now)
         return effect
+
+    def _hold_key(self) -> Hashable:
+        """A refusal holds back only requests with the same key, so that of a large query spares the small ones."""
+        return self._kind, self._window, self._address
 
     def _has_time(self, now: float) -> bool:
         return self._deadline - now >= ATTEMPT_S_MIN
@@ -634,7 +638,7 @@ class Call(ABC, Generic[Result]):
             budget.record_refused_call(now, is_get=self._kind is GetRequest)
         if self._is_out_of_budget(now):
             if not history.was_held_back:  # only the node's own refusal holds back further requests
-                budget.held_until[self._kind, self._address] = now + retry_after_ms / 1000
+                budget.held_until[self._hold_key()] = now + retry_after_ms / 1000
             return self._on_deadline()
         self._attempt_timeout_s = min(2 * self._attempt_timeout_s, self._timeout_s)
         return self._pause(retry_after_ms, now)

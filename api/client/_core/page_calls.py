@@ -11,10 +11,12 @@ leader is asked again. After any other surprise the call falls back to a gateway
 See docs/internals/query-execution.md.
 """
 
+import re
 from collections.abc import Callable, Hashable, Sequence
 from enum import Enum, auto
 from functools import partial
 from typing import Any
+from zlib import crc32
 
 from ..._internal.indexes.selections import has_shares
 from ..._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
@@ -55,6 +57,14 @@ REFUSALS_MAX = 3
 
 SORT_ID_BYTES = 16
 """The size of the random ID that marks all attempts for one sorted page as the same sort."""
+
+FORM_WINDOWS = 64
+"""The forms of queries are hashed onto this many windows. Lower: a cheap form more often shares one with an expensive
+form. Higher: a client that generates ever new forms has more calls in flight."""
+
+MEMBER_NAME = re.compile(r'"([^"]*)":')
+FORM_CHARACTERS_MAX = 500
+"""How much of a filter is searched for the names of fields and operators."""
 
 
 class Route(Enum):
@@ -248,10 +258,10 @@ class PageCall(ReadCall[Result]):
 
     @property
     def window_key(self) -> str:
-        """Selects the window, so that cheap pages don't wait behind expensive ones. Counts wait with aggregates."""
+        """Selects the window, so that cheap pages don't wait behind expensive ones, such as those of a dashboard."""
         if self._expects_small_page:
             return "small equalities"
-        return "" if self._query.count_only else "pages"
+        return str(crc32(_form_of(self._query).encode()) % FORM_WINDOWS)
 
     def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """Returns the query as a lookup that can be coalesced with others, or None if it is not an equality.
@@ -276,6 +286,19 @@ class PageCall(ReadCall[Result]):
         call._expects_small_page = True
         is_stale_read = self._proximity is not None
         return call.at_nearest_replica() if is_stale_read else call
+
+
+def _form_of(request: AnyPageRequest) -> str:
+    """A query without its values. Queries of one form usually cost about the same.
+
+    It omits the prefix, which may name one of thousands of tenants.
+    """
+    if isinstance(request, QueryRequest):
+        text, source = request.criteria.filter, request.order_by[:]
+    else:
+        text, source = request.filter, [request.index] if isinstance(request, kv_pb2.GetByIndexRequest) else []
+    names = dict.fromkeys(MEMBER_NAME.findall(text, 0, FORM_CHARACTERS_MAX))
+    return " ".join(["count" if request.count_only else "page", *source, *names])
 
 
 def _may_scan_values(request: AnyPageRequest) -> bool:

@@ -5,6 +5,7 @@ number of callers, or the loss of a node is waited out. A load that keeps growin
 and calls of the same kind are not even sent to that node until the time that it has named.
 """
 
+from collections.abc import Hashable
 from math import inf
 
 RETRIES_PER_ANSWER = 2.0
@@ -32,8 +33,8 @@ class RetryBudget:
         """The Gets among `answers`. Nodes answer Gets while they refuse all else, so these must not hide overload."""
         self.failures = 0
         """The attempts that have failed and are repeated, other than those refused as OVERLOADED."""
-        self.held_until: dict[tuple[type, str], float] = {}
-        """Until when requests are refused unsent, by their type and endpoint. Empty unless the budget is exhausted."""
+        self.held_until: dict[Hashable, float] = {}
+        """Until when requests are refused unsent, by their kind and endpoint. Empty unless the budget is exhausted."""
         self._tokens = RETRIES_SAVED_MAX
         self._filled_at = -inf  # when `take_retry` last added tokens
         self._answers_when_filled = 0
@@ -55,9 +56,9 @@ class RetryBudget:
         self._end_interval(now)
         return self._excess_intervals >= EXCESS_INTERVALS_MAX
 
-    def is_held(self, kind: type, address: str, now: float) -> bool:
+    def is_held(self, key: Hashable, now: float) -> bool:
         """Whether a request should be refused without being sent. A refusal costs both sides a call."""
-        return self.is_exhausted(now) and now < self.held_until.get((kind, address), -inf)
+        return self.is_exhausted(now) and now < self.held_until.get(key, -inf)
 
     def take_retry(self, now: float) -> bool:
         """Whether a call that was refused or has timed out may be sent again now. If not, it asks again later."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import os
 import random
 import signal
@@ -25,7 +26,7 @@ from ringhold.api.client._core import calls, retry_budget, window
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.window import ClientWindows
 from ringhold.api.client._core.wire import query_request
-from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 
 CAPACITY = 100
 REFUSAL_S = 0.2 / CAPACITY
@@ -132,7 +133,7 @@ async def test_a_burst_may_take_most_of_the_timeout():
     client = Querier(busy_nodes())
     burst = asyncio.gather(*(timed(client.query) for _ in range(7 * CAPACITY)))
     await pass_time(4.5)
-    client.traffic.window("queries", "pages").record_refusal(now())
+    client.traffic.window("queries", page_of(client.core).window_key).record_refusal(now())
     assert reasons(await burst) == {"OK"}
 
 
@@ -187,6 +188,41 @@ async def test_a_page_does_not_wait_behind_counts():
     assert page.seconds == pytest.approx(0.4)
 
 
+def sort_of(core, wanted):
+    request = queries_pb2.QueryRequest(criteria={"filter": json.dumps(wanted)}, order_by=["-total"], limit=5)
+    return core.query(request, 10.0, lambda page: page)
+
+
+@virtual_time
+async def test_a_small_sort_does_not_wait_behind_the_large_ones_of_its_client():
+    """Those differ only in their values, so they share a window."""
+    core, traffic = core_with_topology(), ClientWindows(now)
+    sorts = [sort_of(core, {"state": f"s{number}", "total": {"$in": [*range(number)]}}) for number in range(20)]
+    sorts.append(sort_of(core, {"customer": 7}))
+    runs = [partial(run_in_flow, traffic, call, lambda _: pass_time(0.4)) for call in sorts]
+    *large, small = await asyncio.gather(*map(timed, runs))
+    assert small.seconds == pytest.approx(0.4)
+    assert sum(each.seconds == pytest.approx(0.4) for each in large) == window.LIMITS_BY_LANE["queries"][1]
+
+
+def test_the_refusal_of_a_large_query_holds_back_only_those_of_its_form(monkeypatch):
+    """A login is sent, although the retry budget is exhausted."""
+    monkeypatch.setattr(retry_budget.RetryBudget, "is_exhausted", lambda *_: True)
+    core, traffic = core_with_topology(), ClientWindows(lambda: 0.0)
+
+    def started(wanted):
+        call = sort_of(core, wanted)
+        call.enter(traffic.window(call.lane, call.window_key))
+        return call, call.start(0.0)
+
+    for _ in range(20):  # until both nodes have refused one
+        call, effect = started({"state": "open"})
+        if isinstance(effect, calls.SendRequest):
+            call.handle(calls.AttemptFailed(error("OVERLOADED", retry_after_ms="150")), 0.0)
+    assert "was not sent" in started({"state": "paid"})[1].error.message
+    assert isinstance(started({"email": "ann@example.com"})[1], calls.SendRequest)
+
+
 @virtual_time
 async def test_a_call_does_not_wait_if_it_needs_its_whole_timeout():
     """The nodes are distant."""
@@ -236,7 +272,7 @@ async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
 async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse():
     """They would only make the running ones miss their deadlines."""
     core, traffic = core_with_topology(), ClientWindows(now)
-    traffic.window("queries", "pages").record_refusal(now())
+    traffic.window("queries", page_of(core).window_key).record_refusal(now())
     runs = [partial(run_in_flow, traffic, page_of(core, 1), lambda _: pass_time(0.9)) for _ in range(3)]
     assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
 
@@ -257,7 +293,7 @@ async def test_a_starved_client_does_not_open_its_window():
     core, traffic, never = core_with_topology(), ClientWindows(lambda: 3 * now()), asyncio.Event()
     hanging = asyncio.gather(*(run_in_flow(traffic, page_of(core, inf), lambda _: never.wait()) for _ in range(50)))
     await pass_time(3)
-    assert len(traffic.window("queries", "pages").running) == 4
+    assert len(traffic.window("queries", page_of(core).window_key).running) == 4
     never.set()
     await hanging
 
@@ -283,7 +319,7 @@ async def test_a_cancelled_call_gives_back_its_place():
         task.cancel()
     await asyncio.wait(tasks)
     assert all(task.cancelled() or task.exception() is None for task in tasks)
-    queries = client.traffic.window("queries", "pages")
+    queries = client.traffic.window("queries", page_of(client.core).window_key)
     assert (len(queries.running), len(queries.waiting)) == (0, 0)
 
 
