@@ -58,9 +58,10 @@ REFUSALS_MAX = 3
 SORT_ID_BYTES = 16
 """The size of the random ID that marks all attempts for one sorted page as the same sort."""
 
-FORM_WINDOWS = 64
+PAGE_WINDOWS = 48
+COUNT_WINDOWS = 16
 """The forms of queries are hashed onto this many windows. Lower: a cheap form more often shares one with an expensive
-form. Higher: a client that generates ever new forms has more calls in flight."""
+form. Higher: a client that generates ever new forms has more calls in flight. Pages never share one with counts."""
 
 MEMBER_NAME = re.compile(r'"([^"]*)":')
 FORM_CHARACTERS_MAX = 500
@@ -261,7 +262,8 @@ class PageCall(ReadCall[Result]):
         """Selects the window, so that cheap pages don't wait behind expensive ones, such as those of a dashboard."""
         if self._expects_small_page:
             return "small equalities"
-        return str(crc32(_form_of(self._query).encode()) % FORM_WINDOWS)
+        form = crc32(_form_of(self._query).encode())
+        return f"counts {form % COUNT_WINDOWS}" if self._query.count_only else f"pages {form % PAGE_WINDOWS}"
 
     def as_coalesced_lookup(self, shapes: dict[Hashable, CoalescingState]) -> CoalescedLookup | None:
         """Returns the query as a lookup that can be coalesced with others, or None if it is not an equality.
@@ -298,7 +300,7 @@ def _form_of(request: AnyPageRequest) -> str:
     else:
         text, source = request.filter, [request.index] if isinstance(request, kv_pb2.GetByIndexRequest) else []
     names = dict.fromkeys(MEMBER_NAME.findall(text, 0, FORM_CHARACTERS_MAX))
-    return " ".join(["count" if request.count_only else "page", *source, *names])
+    return " ".join([*source, *names])
 
 
 def _may_scan_values(request: AnyPageRequest) -> bool:

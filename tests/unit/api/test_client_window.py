@@ -188,6 +188,17 @@ async def test_a_page_does_not_wait_behind_counts():
     assert page.seconds == pytest.approx(0.4)
 
 
+def test_no_count_shares_a_window_with_a_page_whatever_their_fields():
+    core = core_with_topology()
+
+    def windows(**options):
+        filters = [json.dumps({f"field{number}": 1}) for number in range(200)]
+        requests = [queries_pb2.QueryRequest(criteria={"filter": each}, **options) for each in filters]
+        return {core.query(each, 10.0, lambda page: page).window_key for each in requests}
+
+    assert not windows(count_only=True) & windows()
+
+
 def sort_of(core, wanted):
     request = queries_pb2.QueryRequest(criteria={"filter": json.dumps(wanted)}, order_by=["-total"], limit=5)
     return core.query(request, 10.0, lambda page: page)
