@@ -50,6 +50,13 @@ class DirectedPageCall(ReadCall[Result]):
         super().__init__(context, key, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
         self._query = request
 
+    @property
+    def window_key(self) -> str:
+        """Sorts and counts within a hash tag can be large, so lookups of unique values don't wait with them."""
+        query: Any = self._query
+        may_be_large = query.count_only or (isinstance(query, queries_pb2.QueryRequest) and query.order_by)
+        return f"{super().window_key} sorts and counts" if may_be_large else super().window_key
+
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         """A page has no header as a Get's response does, so this builds one to tell the routing who has answered."""
         header = kv_pb2.Header()  # faster than with keywords

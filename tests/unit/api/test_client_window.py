@@ -188,6 +188,15 @@ async def test_a_page_does_not_wait_behind_counts():
     assert page.seconds == pytest.approx(0.4)
 
 
+def test_a_lookup_does_not_wait_with_the_sorts_and_counts_of_its_leader():
+    core = core_with_topology()
+    requests = [{}, {"order_by": ["-total"]}, {"count_only": True}]
+    tagged = [queries_pb2.QueryRequest(criteria={"hash_tag": b"ann"}, **each) for each in requests]
+    lookup, sort, count = (core.query(each, 10.0, lambda page: page) for each in tagged)
+    assert lookup.lane == sort.lane == "lookups"
+    assert lookup.window_key != sort.window_key == count.window_key
+
+
 def test_no_count_shares_a_window_with_a_page_whatever_their_fields():
     core = core_with_topology()
 
