@@ -26,17 +26,18 @@ def test_earlier_nodes_count_while_they_run(tmp_path, release):
 
     with running_nodes(nodes), Client(staying.grpc) as client:
         assert new.terminate() == 0
+        since = len(new.output)  # from 0.8.0 on, a stop in a cluster that has not yet settled can log its cost
         new.release, new.environment = None, {"RINGHOLD_ON_SIGTERM": "wait"}
         start_the_new_node()
         assert new.terminate() == 0
-        assert "_quorum" not in new.output
+        assert "_quorum" not in new.output[since:]
 
         start_the_new_node()
         assert away.terminate() == 0
         new.signal(signal.SIGTERM)
-        wait_until(lambda: f"missing={away.name}" in new.output, "the node waits")
+        wait_until(lambda: f"missing={away.name}" in new.output[since:], "the node waits")
         for number in range(20):
             client.set(f"key-{number}", "value")
         away.start()
         assert new.wait(60) == 0
-        assert "stop_costs_quorum" not in new.output
+        assert "stop_costs_quorum" not in new.output[since:]
