@@ -24,16 +24,14 @@ class Bug(NamedTuple):
 
 BUGS = {
     "refused_branch_commits_without_claims": Bug(
-        39,
+        170,
         {"transactions", "patches", "unique_indexes", "patch_budget"},
         "without its claim|both have the|failed in a healthy cluster",
     ),
     "batch_goes_on_behind_a_failed_command": Bug(
-        3707, {"batches", "impatient_callers", "commands"}, "follows it in its batch|has overtaken"
+        177, {"batches", "impatient_callers", "commands"}, "follows it in its batch|has overtaken"
     ),
-    "patch_computed_from_a_duplicate": Bug(
-        341, {"batches", "patches", "unique_indexes"}, "failed in a healthy cluster"
-    ),
+    "patch_computed_from_a_duplicate": Bug(15, {"batches", "patches", "unique_indexes"}, "failed in a healthy cluster"),
     "cancelled_caller_leaves_locks": Bug(3, {"transactions", "impatient_callers"}, "keeps its locks"),
 }
 

@@ -176,6 +176,8 @@ REFUSALS = (
 """They are outcomes, so a retry gets them too."""
 
 BATCH_REPETITIONS_MAX = 4
+HEALTHY_BATCH_REPETITIONS_MAX = 30
+"""Without faults a batch must get its outcomes, although an impatient caller gives up nearly half of its attempts."""
 RETRIES_KEPT_MAX = 30
 KEPT_S_MIN = DEDUPE_WINDOW_MS / 1000 - 3
 """An outcome is kept for so much log time after the call began. The rest allows for anchors that were estimated."""
@@ -475,7 +477,9 @@ class DocumentClient(WorkloadClient):
         request = kv_pb2.BatchRequest(operations=whole.encoded(), request_id=self._rng.randbytes(16))
         self._record_start("batch with an ID", request.request_id)
         began_s, outcomes = self._ledger.log_times_s(), await self._attempt_batch(request)
-        for _ in range(BATCH_REPETITIONS_MAX):
+        for repetitions in range(HEALTHY_BATCH_REPETITIONS_MAX):
+            if repetitions >= BATCH_REPETITIONS_MAX and (self._settings.may_fail or all(map(is_final, outcomes))):
+                break
             has_slept = any(
                 now_s - began_s[group] > KEPT_S_MIN / 2 for group, now_s in self._ledger.log_times_s().items()
             )
