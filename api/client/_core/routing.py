@@ -209,9 +209,8 @@ class Routing:
             return leader
         if prefers_proven and (proven := self.proven_endpoint(tried, now)):
             return proven
-        untried = [address for address in self._addresses if address not in tried] or self._addresses
-        healthy = [address for address in untried if not self._is_avoided(address, now)]
-        if healthy:
+        untried = self._untried(tried)
+        if healthy := self._healthy(untried, now):
             return self._rng.choice(healthy)
         reachable = [address for address in untried if not self._is_unreachable(address, now)]
         if leader in reachable:
@@ -226,9 +225,7 @@ class Routing:
         """
         if not any(address in self._backoffs for address in tried):
             return None
-        untried = [address for address in self._addresses if address not in tried] or self._addresses
-        healthy = [address for address in untried if not self._is_avoided(address, now)]
-        return self._last_to_answer(preferred) or self._last_to_answer(healthy)
+        return self._last_to_answer(preferred) or self._last_to_answer(self._healthy(self._untried(tried), now))
 
     def healthy_replicas(self, partition: int | None, tried: Collection[str], now: float) -> list[str]:
         """The healthy and untried replicas of a partition. Without one, any node qualifies, in random order."""
@@ -469,6 +466,13 @@ class Routing:
         if partition is None or partition >= len(self._partitions):
             return UNKNOWN_PARTITION
         return self._partitions[partition]
+
+    def _untried(self, tried: Collection[str]) -> Sequence[str]:
+        """The untried endpoints, or all of them if none is left."""
+        return [address for address in self._addresses if address not in tried] or self._addresses
+
+    def _healthy(self, addresses: Iterable[str], now: float) -> list[str]:
+        return [address for address in addresses if not self._is_avoided(address, now)]
 
     def _last_to_answer(self, addresses: Iterable[str]) -> str | None:
         answered_at = self._answered_at.copy()
