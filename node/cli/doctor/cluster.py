@@ -1,7 +1,9 @@
 """Checks a running cluster by what its nodes report, and tries their ports from this machine."""
 
 import re
-from collections.abc import Container, Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from functools import partial
 
 from ....api._internal.indexes.time_zones import changed_zones
 from ....api._internal.listing import listed
@@ -10,7 +12,7 @@ from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
 from ....api.cli.views.cluster import open_names
-from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
+from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus, UnreachableNode
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
@@ -23,6 +25,8 @@ COUNT_AGE_S_MAX = 600
 NAMED_SHARE_MIN = 0.1
 """A hash tag is named if it has at least this fraction of its partition's bytes."""
 
+CONNECTING_S = 3.0
+"""How long the other nodes get to connect to one that has just started. They try at least once a second."""
 
 SQLITE_BYTES_WARNING = 2 * 1024**3
 """About twice the largest node of the drill on sqlite. See docs/operate/capacity-planning.md."""
@@ -67,7 +71,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
         if each.reachable and not refuses_all_requests(status):
             findings += check_activity(each, activities.get(each.node.name), why_no_activity)
         yield from (finding._replace(node=each.node.name) for finding in findings)
-    yield from check_links(status, problems)
+    yield from check_links(status, problems, partial(status_after_pause, options))
 
 
 def refuses_all_requests(status: ClusterStatus) -> bool:
@@ -77,8 +81,34 @@ def refuses_all_requests(status: ClusterStatus) -> bool:
     )
 
 
-def check_links(status: ClusterStatus, closed_addresses: Container[str]) -> Iterator[Finding]:
-    """Missing connections to nodes that seem to be running. `check_health` reports the nodes that are down."""
+def check_links(
+    status: ClusterStatus, closed_addresses: Container[str], later_status: Callable[[], ClusterStatus]
+) -> Iterator[Finding]:
+    """Report the connections that are missing now, and again in `later_status`.
+
+    A starting node listens before the others know of it or have connected to it. In a single status, it looks like a
+    node behind a firewall.
+    """
+    missing = missing_links(status, closed_addresses)
+    if not missing:
+        return
+    try:
+        later = missing_links(later_status(), closed_addresses)
+        missing = {names: peer for names, peer in later.items() if names in missing}
+    except RingholdError as error:
+        message = f"the missing connections could not be checked a second time: {error_message(error)}"
+        yield Finding("warning", "ports", message, "Try again.")
+    advice = "If that node runs, open both of its ports to all other nodes."
+    for (name, _), peer in missing.items():
+        message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
+        yield Finding("warning", "ports", message, advice)._replace(node=name)
+
+
+def missing_links(status: ClusterStatus, closed_addresses: Container[str]) -> dict[tuple[str, str], UnreachableNode]:
+    """Missing connections to nodes that seem to be running, by the names of both ends.
+
+    `check_health` reports the nodes that are down.
+    """
     # A replacement listens on the ports of the dead node while it waits for its name.
     is_replacing = any(problem.reason == "NAME_TAKEN" for problem in status.problems)
     running = set()
@@ -86,12 +116,14 @@ def check_links(status: ClusterStatus, closed_addresses: Container[str]) -> Iter
         shows_life = each.node.liveness == "ALIVE" or each.node.grpc_address not in closed_addresses
         if each.node.state != "REMOVED" and (each.reachable or (shows_life and not is_replacing)):
             running.add(each.node.name)
-    advice = "If that node runs, open both of its ports to all other nodes."
-    for each in status.nodes:
-        for peer in each.unreachable:
-            if peer.name in running:
-                message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
-                yield Finding("warning", "ports", message, advice)._replace(node=each.node.name)
+    links = {(each.node.name, peer.name): peer for each in status.nodes for peer in each.unreachable}
+    return {names: peer for names, peer in links.items() if peer.name in running}
+
+
+def status_after_pause(options: ClientOptions) -> ClusterStatus:
+    time.sleep(CONNECTING_S)
+    with options.connect() as client:
+        return client.admin.status()
 
 
 def check_health(status: ClusterStatus) -> Iterator[Finding]:

@@ -21,6 +21,7 @@ from support.terminal import on_terminal
 from ringhold import Client
 from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.node.cli.doctor.findings import connection_problems
 
 pytestmark = pytest.mark.long
 
@@ -204,6 +205,23 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
     # That healing is off is no warning, but comes with advice.
     assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")
+
+
+def test_doctor_does_not_take_a_starting_node_for_a_blocked_one(tmp_path, monkeypatch, capsysbinary) -> None:
+    """The node is down in the status that the doctor has read, and listens when the doctor tries its ports."""
+    with running_nodes(node_processes(tmp_path, 3, ["--partitions", "2"])) as (gateway, _, restarted):
+        restarted.terminate()
+
+        def start_and_try_ports(addresses):
+            restarted.start()
+            restarted.wait_until_ready()
+            return connection_problems(addresses)
+
+        with Client(gateway.grpc) as client:
+            wait_until(lambda: any(each.unreachable for each in client.admin.status().nodes), "a link is missing")
+        monkeypatch.setattr("ringhold.node.cli.doctor.cluster.connection_problems", start_and_try_ports)
+        ended = runner_for([gateway.grpc], monkeypatch, capsysbinary)("doctor", "cluster", "-o", "json")
+    assert [each["level"] for each in json.loads(ended.out)["findings"] if each["check"] == "ports"] == ["ok"] * 3
 
 
 @pytest.mark.exhaustive

@@ -11,6 +11,7 @@ from support.node_certificates import CLUSTER, certificates
 from support.ports import free_ports
 
 from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, NodeStatus, UnreachableNode
+from ringhold.api.errors import Reason, Unavailable
 from ringhold.node.cli.doctor.cluster import check_access, check_clocks, check_health, check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.datadir.directory import DataDirectory
@@ -126,21 +127,43 @@ def test_a_node_outgrows_only_sqlite() -> None:
     assert "rocksdb" in judge_engine("sqlite", 2**31).advice
 
 
-@pytest.mark.parametrize(
-    ("reason", "closed", "count"),
-    [("NODE_DOWN", [], 1), ("NODE_DOWN", ["b:1"], 0), ("NAME_TAKEN", [], 0)],
-    ids=["firewall", "stopped", "being replaced"],
-)
-def test_only_a_running_node_needs_its_ports_opened(reason: str, closed: list[str], count: int) -> None:
-    """A replacement that listens on the ports of a dead node does not count."""
-    alive = Node("a", "a", "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")
+def status_without_b(reason: str = "NODE_DOWN", *, reported_by: str = "a") -> ClusterStatus:
+    """A cluster in which one node has no connection to node b, which does not answer."""
+    alive = Node(reported_by, reported_by, "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")
     dead = Node("b", "b", "b:1", "b:2", "", "", 1, "NORMAL", "DEAD")
     nodes = (
         NodeStatus(alive, True, 0, 0, 0, 0, "", "", 0, unreachable=(UnreachableNode("b", "b:1", ""),)),
         NodeStatus(dead, False, 0, 0, 0, 0, "", "", 0),
     )
-    status = ClusterStatus("c", "id", 1, nodes, (), problems=(HealthProblem(reason, ""),))
-    assert len(list(check_links(status, closed))) == count
+    return ClusterStatus("c", "id", 1, nodes, (), problems=(HealthProblem(reason, ""),))
+
+
+@pytest.mark.parametrize(
+    ("later", "count"),
+    [
+        pytest.param(status_without_b(), 1, id="firewall"),
+        pytest.param(ClusterStatus("c", "id", 1, (), ()), 0, id="restarted"),
+        pytest.param(status_without_b("NAME_TAKEN"), 0, id="replacement has started"),
+        pytest.param(status_without_b(reported_by="c"), 0, id="another link"),
+    ],
+)
+def test_only_a_connection_that_stays_missing_needs_ports_opened(later: ClusterStatus, count: int) -> None:
+    assert len(list(check_links(status_without_b(), [], lambda: later))) == count
+
+
+@pytest.mark.parametrize(("reason", "closed"), [("NODE_DOWN", ["b:1"]), ("NAME_TAKEN", [])])
+def test_only_a_running_node_needs_its_ports_opened(reason: str, closed: list[str]) -> None:
+    """A replacement that listens on the ports of a dead node does not count, and the doctor waits for neither."""
+    assert list(check_links(status_without_b(reason), closed, lambda: pytest.fail("the doctor has waited"))) == []
+
+
+def test_a_missing_connection_is_reported_if_the_second_status_fails() -> None:
+    def later_status() -> ClusterStatus:
+        raise Unavailable(Reason.NO_ENDPOINT, "nobody answers")
+
+    failure, link = check_links(status_without_b(), [], later_status)
+    assert "nobody answers" in failure.message
+    assert (link.node, link.message) == ("a", "it has no connection to b at b:1")
 
 
 def test_a_clock_skew_is_named_and_leaves_the_exit_code() -> None:
