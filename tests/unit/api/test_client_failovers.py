@@ -270,6 +270,38 @@ def test_a_client_with_a_proxy_tries_the_nodes_again_if_its_endpoint_stays_down(
     assert succeeds(network, kind)
 
 
+def network_behind_a_proxy(nodes, reason, seed=0):
+    """The client has learned that its proxy fails at the nodes with this reason, and their backoffs have ended."""
+    network = new_network(nodes, dict.fromkeys(silent_nodes(nodes), reason), seed, ClientConfig(use_proxy=True))
+    for _ in range(12):
+        network.run(query(network.core))
+    network.pass_time(60.0)
+    assert succeeds(network)
+    return network
+
+
+def fail_service(network, reason, seconds):
+    back_at, earlier = network.now + seconds, network.failure_at
+    network.failure_at = lambda address: reason if address == SERVICE and network.now < back_at else earlier(address)
+
+
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize(("nodes", "reason"), [(20, "NO_ENDPOINT"), (3, "NO_ANSWER")], ids=["refused", "dropped"])
+def test_a_client_with_a_proxy_returns_to_its_endpoint_late_in_a_call(nodes, reason, kind):
+    """The endpoint is down for more than half of the call's time, and the proxy really does not reach the nodes."""
+    for seed in range(3):
+        network = network_behind_a_proxy(nodes, reason, seed)
+        fail_service(network, "NO_ENDPOINT", 6.0)
+        assert succeeds(network, kind), seed
+
+
+def test_a_long_wait_for_a_lock_does_not_send_other_calls_to_nodes_behind_a_proxy():
+    network = network_behind_a_proxy(9, "NO_ANSWER")
+    fail_service(network, "LOCKED", 6.0)
+    assert succeeds(network, "get")
+    assert succeeds(network, "stale query", within_s=0.1)
+
+
 @pytest.mark.parametrize(("timeout_s", "requests"), [(10.0, 3), (2.0, 1)])
 def test_a_call_asks_a_few_endpoints_for_the_topology_in_the_first_half_of_its_time(timeout_s, requests):
     network = used_network(9, {})
