@@ -1,4 +1,4 @@
-"""Gateways of two releases continue each other's pages, and old tokens outlast the upgrade (P14, P15)."""
+"""Gateways of two releases continue each other's pages, and page and watch tokens outlast the upgrade (P14, P15)."""
 
 import json
 from copy import copy
@@ -72,6 +72,20 @@ def result(nodes, request, first=None):
     return keys, sum(numbers)
 
 
+def token_of_watch(release, node):
+    """The token after one change, as the client and a node of the release give it."""
+    program = f"""
+import ringhold
+with ringhold.Client({node.grpc!r}, timeout=60) as client, client.watch(prefix="watch") as watch:
+    client.set("watched", "seen")
+    next(iter(watch))
+    print(watch.token.hex())
+"""
+    done = release.python("-c", program)
+    assert done.stderr == ""
+    return bytes.fromhex(done.stdout)
+
+
 def upgrade(node):
     assert node.terminate() == 0
     node.release = None
@@ -100,7 +114,12 @@ def test_tokens_pass_between_the_releases(release, tmp_path):
                     with pytest.raises(Unsupported):
                         own.query(**CRITERIA).delete()
 
+        watch_token = token_of_watch(release, old)
+        client.delete("watched")
         begun = [(each, send(old, each)) for each in (*READS, *changes(b"d/"))]
         upgrade(old)
         client.admin.change(RaiseFeatureLevel())
         assert [result(nodes, *each) for each in begun] == [*expected, *[([], RECORDS // 2)] * 3]
+        with client.watch(prefix="watch", token=watch_token) as watch:
+            missed = next(iter(watch))
+        assert (missed.kind.name, missed.key) == ("DELETE", b"watched")
