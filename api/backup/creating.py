@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from ...ring.access import AccessRules
 from ...ring.topology import Quota
 from .._internal.indexes.index_definitions import FIRST_RULES
+from .._internal.pickles import loads_earlier_pickles
 from .._internal.restore_positions import POSITION_PREFIX, position_in
 from .._internal.wire.access import operation_of
 from ..client import Client
@@ -80,6 +81,7 @@ HOW_TO_TAKE_OVER = (
 )
 
 
+@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupOptions:
     """Options for `create_backup`.

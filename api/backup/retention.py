@@ -18,6 +18,7 @@ from typing import TypeAlias
 
 import msgspec
 
+from .._internal.pickles import loads_earlier_pickles
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .continuous.listings import TimelineReader
@@ -43,6 +44,7 @@ class BackupState(StrEnum):
     TOO_NEW = "too-new"
 
 
+@loads_earlier_pickles
 @dataclass(frozen=True, slots=True)
 class ListedBackup:
     """A backup in a listing. `manifest` is None if it can't be read, and has no counts while it is unfinished.

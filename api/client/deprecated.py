@@ -4,7 +4,7 @@
 
 import sys
 from collections.abc import Mapping
-from dataclasses import MISSING, dataclass, fields, is_dataclass
+from dataclasses import dataclass, is_dataclass
 from functools import update_wrapper
 from inspect import iscoroutinefunction, isfunction, signature
 from itertools import product
@@ -25,6 +25,7 @@ from .._internal.deprecated import (
     moved_to_admin,
     warn,
 )
+from .._internal.pickles import load_fields, loads_earlier_pickles
 from . import results
 from ._async.admin import AsyncAdmin
 from ._async.client import AsyncClient
@@ -63,14 +64,6 @@ MODULES = {
     "value_codecs": value_codecs,
 }
 """The modules in which a release defined public values. Its pickles name them."""
-
-CONDITIONS = ("if_absent", "if_present", "if_version")
-INSERTED_FIELDS: Mapping[tuple[type, int], tuple[str, ...]] = {
-    (Set, 5): CONDITIONS,
-    (Delete, 3): CONDITIONS,
-    (config.ClientConfig, 19): ("no_quorum_backoff_s", "watch_silence_s_max", "use_proxy"),
-}
-"""Fields later inserted before the end of a class, by class and number of fields in 0.1.0 with storage format 1."""
 
 MOVED_TO_ADMIN = (
     *("topology", "status", "explain", "change", "plan", "decommission", "recommission", "remove_node", "cordon"),
@@ -121,7 +114,8 @@ def add_to_client(name: str) -> None:
     add_resolved_changes(Change, Resolution)
     for public in vars(sys.modules[name]).values():
         if isinstance(public, type) and is_dataclass(public) and "__setstate__" in vars(public):
-            public.__setstate__ = load_fields  # type: ignore[attr-defined]
+            loads_earlier_pickles(public)
+    Resolution.__setstate__ = load_resolution  # type: ignore[attr-defined]
     create_match: Any = Match.__init__
     create_match.__defaults__ = (None, *create_match.__defaults__)  # `record` may be left out
 
@@ -191,15 +185,10 @@ class InternalAttribute:
         return getattr(instance, f"_{self._old}")
 
 
-def load_fields(instance: Any, values: list[Any]) -> None:
-    """Restores a pickled dataclass, which is a list of values. Fields that its release lacked get their defaults."""
-    if isinstance(instance, Resolution) and len(values) == 2:  # its results were `Change(version, existed)`
+def load_resolution(instance: Resolution, values: list[Any]) -> None:
+    if len(values) == 2:  # its results were `Change(version, existed)`
         values = [values[0], tuple(MutationResult(each.kind, each.key) for each in values[1])]
-    inserted, given = INSERTED_FIELDS.get((type(instance), len(values)), ()), iter(values)
-    for each in fields(instance):
-        value = each.default if each.name in inserted else next(given, each.default)
-        if value is not MISSING:
-            object.__setattr__(instance, each.name, value)
+    load_fields(instance, values)
 
 
 def add_resolved_changes(change: Any, resolution: Any) -> None:

@@ -201,6 +201,33 @@ def test_pickles_of_models_and_roles_load():
     assert pickle.loads(bytes.fromhex(done.stdout)) == eval(values, {name: getattr(ringhold, name) for name in PICKLED})
 
 
+OPTIONS = """
+    bulk.FileLayout(keys=["id"], time_zone="UTC"), ringhold.Index("by_n", "n", unique=True),
+    backup.BackupOptions(incremental=True), backup.RestoreOptions(prefix="a", with_users=False, bytes_per_s_max=9),
+    backup.ListedBackup("id", backup.BackupState.COMPLETE, None, 1, 2.0),
+"""
+CONTINUOUS_BACKUP = """
+    backup.FollowOptions(every_s=1.0),
+    backup.ListedSeries(id="s", head=None, points=0, first_ms=1, last_ms=2, size=3, written_s=4.0, problem=""),
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("release", "values"),
+    [(RELEASE_0_2, OPTIONS), (RELEASE_0_3, CONTINUOUS_BACKUP), (RELEASE_0_9, OPTIONS + CONTINUOUS_BACKUP)],
+    ids=["0.2.0", "0.3.0", "0.9.0"],
+)
+def test_pickles_of_imports_and_backups_load(release, values):
+    """A queued task may have them as its arguments or its result."""
+    program = f"import pickle, ringhold\nfrom ringhold.api import backup, bulk\nvalues = [{values}]"
+    done = release.python("-c", f"{program}\nprint(pickle.dumps(values).hex())")
+    assert done.stderr == ""
+    names = {}
+    exec(program, names)
+    assert pickle.loads(bytes.fromhex(done.stdout)) == names["values"]
+
+
 def test_methods_look_as_they_are_written():
     """Mocks, decorators and `help` see a coroutine function with the present parameters."""
     assert inspect.iscoroutinefunction(AsyncClient.get)

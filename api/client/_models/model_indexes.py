@@ -26,6 +26,7 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
+from ..._internal.pickles import loads_earlier_pickles
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
@@ -70,6 +71,7 @@ NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
 
+@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, init=False)
 class Index:
     """An entry in a model's `__indexes__`: an index name and one to four fields, with dots for nested fields.
@@ -84,8 +86,8 @@ class Index:
     name: str
     fields: tuple[str, ...]
     unique: bool
-    zone: str | None
-    filter: Filter | None = dataclasses.field(hash=False)
+    zone: str | None = None
+    filter: Filter | None = dataclasses.field(default=None, hash=False)
 
     def __init__(
         self, name: str, *fields: str, unique: bool = False, zone: str | None = None, filter: Filter | None = None
