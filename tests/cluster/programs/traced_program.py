@@ -26,12 +26,20 @@ def order():
     return trace.use_span(span, end_on_exit=True)
 
 
+def has_probed(client: Client | AsyncClient) -> bool:
+    """Until then, a call may go through any node, also one whose release records no spans."""
+    return not client._sender.core.routing.awaits_first_probes()
+
+
 async def set_concurrently(config: ClientConfig) -> None:
     async def set_one() -> None:
         with order():
             await client.set(key, "private value")
 
     async with AsyncClient(endpoint, config=config) as client:
+        await client.admin.topology()
+        while not has_probed(client):
+            await asyncio.sleep(0.01)
         give_up_at = time.monotonic() + 60
         while config.direct and not any(each._direct._links for each in client._sender.connections._by_loop.values()):
             assert time.monotonic() < give_up_at, f"no direct connection: {await client.admin.explain(key)}"
@@ -41,6 +49,9 @@ async def set_concurrently(config: ClientConfig) -> None:
 
 for direct in (False, True):
     with Client(endpoint, config=ClientConfig(direct=direct)) as blocking:
+        blocking.admin.topology()
+        while not has_probed(blocking):
+            time.sleep(0.01)
         for _ in range(20):  # a direct connection is opened in the background
             with order():
                 blocking.set(key, "private value")
