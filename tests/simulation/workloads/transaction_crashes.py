@@ -216,11 +216,12 @@ class CrashRun:
         network.on_raft_frame = check_frame
 
     def _step_taken(self, event: str, command: Any) -> None:
-        """Only the first attempt counts, and only the first of its replicas. A batch begins with that of its claims."""
+        """Only the first attempt counts, and only the first of its replicas. Of a batch, it is that of its claims."""
         if command.step is None:
             return
         kind = command.step.WhichOneof("kind")
-        if not self._attempt and (kind, event) == ("prepare", "proposed"):  # followers may still apply earlier attempts
+        is_beginning = (kind, event) == ("prepare", "proposed")  # followers may still apply earlier attempts
+        if not self._attempt and is_beginning and (self.shape != "batch" or command.step.prepare.claims):
             self._attempt = command.step.attempt
         if command.step.attempt != self._attempt or (step := (kind, command.request_id, event)) in self._seen:
             return
