@@ -93,8 +93,9 @@ def check_links(
     if not missing:
         return
     try:
-        later = missing_links(later_status(), closed_addresses)
-        missing = {names: peer for names, peer in later.items() if names in missing}
+        # Either end may report the link, because the second status can come from the other side of the firewall.
+        later = set(map(frozenset, missing_links(later_status(), closed_addresses)))
+        missing = {names: peer for names, peer in missing.items() if frozenset(names) in later}
     except RingholdError as error:
         message = f"the missing connections could not be checked a second time: {error_message(error)}"
         yield Finding("warning", "ports", message, "Try again.")

@@ -127,12 +127,12 @@ def test_a_node_outgrows_only_sqlite() -> None:
     assert "rocksdb" in judge_engine("sqlite", 2**31).advice
 
 
-def status_without_b(reason: str = "NODE_DOWN", *, reported_by: str = "a") -> ClusterStatus:
-    """A cluster in which one node has no connection to node b, which does not answer."""
-    alive = Node(reported_by, reported_by, "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")
-    dead = Node("b", "b", "b:1", "b:2", "", "", 1, "NORMAL", "DEAD")
+def status_with_gap(source: str, target: str, reason: str = "NODE_DOWN") -> ClusterStatus:
+    """The status from the node `source`. It has no connection to `target`, which does not answer."""
+    alive = Node(source, source, f"{source}:1", f"{source}:2", "", "", 1, "NORMAL", "ALIVE")
+    dead = Node(target, target, f"{target}:1", f"{target}:2", "", "", 1, "NORMAL", "DEAD")
     nodes = (
-        NodeStatus(alive, True, 0, 0, 0, 0, "", "", 0, unreachable=(UnreachableNode("b", "b:1", ""),)),
+        NodeStatus(alive, True, 0, 0, 0, 0, "", "", 0, unreachable=(UnreachableNode(target, dead.grpc_address, ""),)),
         NodeStatus(dead, False, 0, 0, 0, 0, "", "", 0),
     )
     return ClusterStatus("c", "id", 1, nodes, (), problems=(HealthProblem(reason, ""),))
@@ -141,27 +141,29 @@ def status_without_b(reason: str = "NODE_DOWN", *, reported_by: str = "a") -> Cl
 @pytest.mark.parametrize(
     ("later", "count"),
     [
-        pytest.param(status_without_b(), 1, id="firewall"),
+        pytest.param(status_with_gap("a", "b"), 1, id="firewall"),
+        pytest.param(status_with_gap("b", "a"), 1, id="firewall from the other side"),
         pytest.param(ClusterStatus("c", "id", 1, (), ()), 0, id="restarted"),
-        pytest.param(status_without_b("NAME_TAKEN"), 0, id="replacement has started"),
-        pytest.param(status_without_b(reported_by="c"), 0, id="another link"),
+        pytest.param(status_with_gap("a", "b", "NAME_TAKEN"), 0, id="replacement has started"),
+        pytest.param(status_with_gap("c", "b"), 0, id="another link"),
     ],
 )
 def test_only_a_connection_that_stays_missing_needs_ports_opened(later: ClusterStatus, count: int) -> None:
-    assert len(list(check_links(status_without_b(), [], lambda: later))) == count
+    assert len(list(check_links(status_with_gap("a", "b"), [], lambda: later))) == count
 
 
 @pytest.mark.parametrize(("reason", "closed"), [("NODE_DOWN", ["b:1"]), ("NAME_TAKEN", [])])
 def test_only_a_running_node_needs_its_ports_opened(reason: str, closed: list[str]) -> None:
     """A replacement that listens on the ports of a dead node does not count, and the doctor waits for neither."""
-    assert list(check_links(status_without_b(reason), closed, lambda: pytest.fail("the doctor has waited"))) == []
+    status = status_with_gap("a", "b", reason)
+    assert list(check_links(status, closed, lambda: pytest.fail("the doctor has waited"))) == []
 
 
 def test_a_missing_connection_is_reported_if_the_second_status_fails() -> None:
     def later_status() -> ClusterStatus:
         raise Unavailable(Reason.NO_ENDPOINT, "nobody answers")
 
-    failure, link = check_links(status_without_b(), [], later_status)
+    failure, link = check_links(status_with_gap("a", "b"), [], later_status)
     assert "nobody answers" in failure.message
     assert (link.node, link.message) == ("a", "it has no connection to b at b:1")
 
