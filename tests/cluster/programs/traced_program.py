@@ -26,9 +26,10 @@ def order():
     return trace.use_span(span, end_on_exit=True)
 
 
-def has_probed(client: Client | AsyncClient) -> bool:
+def wait_for_probes(client: Client | AsyncClient) -> None:
     """Until then, a call may go through any node, also one whose release records no spans."""
-    return not client._sender.core.routing.awaits_first_probes()
+    while client._sender.core.routing.awaits_first_probes():
+        time.sleep(0.01)
 
 
 async def set_concurrently(config: ClientConfig) -> None:
@@ -38,8 +39,7 @@ async def set_concurrently(config: ClientConfig) -> None:
 
     async with AsyncClient(endpoint, config=config) as client:
         await client.admin.topology()
-        while not has_probed(client):
-            await asyncio.sleep(0.01)
+        await asyncio.to_thread(wait_for_probes, client)
         give_up_at = time.monotonic() + 60
         while config.direct and not any(each._direct._links for each in client._sender.connections._by_loop.values()):
             assert time.monotonic() < give_up_at, f"no direct connection: {await client.admin.explain(key)}"
@@ -50,8 +50,7 @@ async def set_concurrently(config: ClientConfig) -> None:
 for direct in (False, True):
     with Client(endpoint, config=ClientConfig(direct=direct)) as blocking:
         blocking.admin.topology()
-        while not has_probed(blocking):
-            time.sleep(0.01)
+        wait_for_probes(blocking)
         for _ in range(20):  # a direct connection is opened in the background
             with order():
                 blocking.set(key, "private value")
