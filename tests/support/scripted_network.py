@@ -34,8 +34,6 @@ class ScriptedNetwork:
         return self.failure_at(address)
 
     def start(self, address, report):
-        if self.core.config.use_proxy:
-            return False
         failure = self.failure_of_probe(address)
         takes_s = ClientConfig().connect_timeout_s if failure == "NO_ANSWER" else 2 * ROUND_TRIP_S
         self.probed.append(address)

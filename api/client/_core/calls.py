@@ -62,9 +62,6 @@ TOPOLOGY_FAILOVERS_MAX = 3
 """The number of unreachable endpoints after which a call makes do with the old topology. Higher: less time is left
 for the attempt in a slow cluster. Lower: during a rollout, a client that seldom calls can lose track of all nodes."""
 
-PROXY_PAUSES_MAX = 20
-"""After this many pauses (about 6 s), or half of its time, a call checks whether a proxy still blocks the nodes."""
-
 PROBE_PAUSES_MAX = 5
 """How often an `AnyReleaseCall` pauses for nodes whose first probe is still running, about a second in all."""
 
@@ -618,8 +615,6 @@ class Call(ABC, Generic[Result]):
             self._attempt_timeout_s += transfer_allowance_s(self._whole_request().ByteSize())
         if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
             self._tried.add(self._address)
-        if self._is_stuck_at_given_endpoints(error, now) and (node := routing.claim_blocked_node(now)):
-            return self._request_topology(now, self._context.config.attempt_timeout_s, node)
         routing.start_probes(now)  # if no address is left, one may answer during the pause
         has_untried = routing.has_untried(self._tried, now)
 
@@ -675,16 +670,6 @@ class Call(ABC, Generic[Result]):
         LOGGER.debug("%s failed at %s with %s; %.2f s left for retries", method, address, error.reason, left_s)
 
     # Rare cases.
-
-    def _is_stuck_at_given_endpoints(self, error: RingholdError, now: float) -> bool:
-        """Whether the call has long found no address that serves, and would not try a node by itself.
-
-        A call that goes to a leader tries it whenever its backoff has ended, even if a proxy seems to block the nodes.
-        """
-        goes_to_leader = self._partition() is not None and self._proximity is None
-        if goes_to_leader or error.reason not in ENDPOINT_FAILURES or not self._has_time(now):
-            return False
-        return self._deadline - now < self._timeout_s / 2 or self._history.pauses >= PROXY_PAUSES_MAX
 
     def _leave_other_cluster(self, error: ClusterMismatch, now: float) -> Effect[Result]:
         """Tries the next endpoint. Fails if all endpoints, or some of the given ones, belong to another cluster."""

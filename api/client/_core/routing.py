@@ -153,7 +153,6 @@ class Routing:
         """The second address of each node that is reachable both by its name and by its IP address."""
         self._reaches_nodes = False
         """Whether a node has answered at its own address. A client behind a load balancer must not try their IPs."""
-        self._next_proxy_check_at = -inf
         self.nodes: Mapping[str, KnownNode] = {}
         """The serving nodes by their gRPC addresses."""
         self.watched_nodes: Collection[str] = ()
@@ -272,31 +271,11 @@ class Routing:
 
     def _candidates(self, now: float) -> Sequence[str]:
         """The addresses that a call may use: the ready ones, or else those that were given or have ever answered."""
-        addresses = self._endpoints if self._proxy_blocks_nodes() else self._addresses
+        addresses = self._addresses
         if ready := [address for address in addresses if self._is_ready(address, now)]:
             return ready
         known = {*self._endpoints, *self._once_answered, *self._answered_at}
         return [address for address in addresses if address in known] or self._endpoints
-
-    def _proxy_blocks_nodes(self) -> bool:
-        """Whether a client that can't probe has failed at several nodes' own addresses, and has never reached one.
-
-        Retries there would use up a call's time. A call still tries a leader that is ready, which can end this state.
-        """
-        if not self._config.use_proxy or self._reaches_nodes:
-            return False
-        return sum(address in self._backoffs for address in self.nodes) > 1
-
-    def claim_blocked_node(self, now: float) -> str | None:
-        """A node that the proxy seems to block, if the caller should try it now. It may only have been down.
-
-        An answer from it ends `_proxy_blocks_nodes`. A request that the proxy drops takes a whole attempt timeout, so
-        as much time again is left to the given endpoints before any call gets another node.
-        """
-        if not self._proxy_blocks_nodes() or now < self._next_proxy_check_at:
-            return None
-        self._next_proxy_check_at = now + 2 * self._config.attempt_timeout_s
-        return min(self.nodes, key=self._backoff_ends_at)
 
     def _untried_candidates(self, tried: Collection[str], now: float) -> Sequence[str]:
         """The candidates that are not in `tried`, or all of them if none is left."""
@@ -305,8 +284,6 @@ class Routing:
 
     def _ready_replicas(self, partition: int | None, tried: Collection[str], now: float) -> list[str]:
         """The ready and untried replicas of a partition. Without a partition, any node qualifies, in random order."""
-        if self._proxy_blocks_nodes():
-            return []
         replicas = self._state_of(partition).replicas
         if partition is None:
             replicas = list(self.nodes)

@@ -13,17 +13,19 @@ import os
 import socket
 import ssl
 import sys
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..._internal.host.system import WAIT_S_MAX
-from ..._internal.wire.addresses import InvalidAddress, parse_address, split_ip
+from ..._internal.wire.addresses import parse_address, split_ip
 from ..._internal.wire.connection_failures import HTTP2_PREFACE
 from ...errors import InvalidRequest
 from .._core.config import ClientConfig
 from .._core.routing import ProbeReport
 from .channels import now_s
 from .direct_socket import READ_BYTES
+from .proxies import Tunnel, open_tunnel, tunnel_to
 from .tls import ClientTls, make_context
 
 
@@ -38,7 +40,7 @@ class SocketProber:
         self._running: dict[socket.socket, int] = {}  # the sockets of the probes, and the ID of their process
 
     def start(self, address: str, report: ProbeReport) -> bool:
-        if self._config.use_proxy or self._is_closed or sys.is_finalizing():  # only gRPC knows the way through a proxy
+        if self._is_closed or sys.is_finalizing():
             return False
         # `socket` imports this at its first use. A fork during an import in the new thread would copy its lock.
         codecs.lookup("idna")
@@ -63,19 +65,21 @@ class SocketProber:
             report(address, has_answered, now_s())
 
     def _answers(self, address: str) -> bool:
-        """Whether any IP address of the host answers."""
+        """Whether the node answers at any IP address of its host, or through any of its proxy."""
         named, ip = split_ip(address)
         try:
             host, port = parse_address(named)
-            targets = socket.getaddrinfo(ip or host, port, type=socket.SOCK_STREAM)
-        except (OSError, InvalidAddress, UnicodeError):
+            tunnel = tunnel_to(host, port) if self._config.use_proxy else None
+            first_hop = (tunnel.host, tunnel.port) if tunnel else (ip or host, port)
+            targets = socket.getaddrinfo(*first_hop, type=socket.SOCK_STREAM)
+        except (OSError, ValueError):  # the name is unknown, or an address is malformed
             return False
-        return any(self._answers_at(family, target, host) for family, _, _, _, target in targets)
+        return any(self._answers_at(family, target, host, tunnel) for family, _, _, _, target in targets)
 
-    def _answers_at(self, family: socket.AddressFamily, target: Any, host: str) -> bool:
+    def _answers_at(self, family: socket.AddressFamily, target: Any, host: str, tunnel: Tunnel | None) -> bool:
         try:
-            with socket.socket(family) as plain, self._secured(plain, host) as probe:
-                return self._exchange_prefaces(probe, target)
+            with socket.socket(family) as plain:
+                return self._connect(plain, target, tunnel) and self._exchange_prefaces(plain, host)
         except (ssl.SSLCertVerificationError, InvalidRequest):
             # gRPC has its own rules for certificates, and explains what is wrong. The files may also have changed.
             self._context = None
@@ -86,18 +90,30 @@ class SocketProber:
         except OSError:
             return False
 
-    def _exchange_prefaces(self, probe: socket.socket, target: Any) -> bool:
-        self._running[probe] = os.getpid()
-        try:
-            if self._is_closed:
-                return False
-            timeout_s = max(self._config.connect_timeout_s, self._config.attempt_timeout_s)
-            probe.settimeout(min(timeout_s, WAIT_S_MAX))
-            probe.connect(target)
+    def _connect(self, plain: socket.socket, target: Any, tunnel: Tunnel | None) -> bool:
+        timeout_s = max(self._config.connect_timeout_s, self._config.attempt_timeout_s)
+        plain.settimeout(min(timeout_s, WAIT_S_MAX))
+        with self._interruptible(plain):
+            plain.connect(target)
+            return tunnel is None or open_tunnel(plain, tunnel)
+
+    def _exchange_prefaces(self, plain: socket.socket, host: str) -> bool:
+        with self._secured(plain, host) as probe, self._interruptible(probe):
+            if isinstance(probe, ssl.SSLSocket):
+                probe.do_handshake()
             probe.sendall(HTTP2_PREFACE)
             return bool(probe.recv(READ_BYTES))
+
+    @contextmanager
+    def _interruptible(self, running: socket.socket) -> Iterator[None]:
+        """Lets `close` end the waits of the block. Raises OSError if it has been called already."""
+        self._running[running] = os.getpid()
+        try:
+            if self._is_closed:
+                raise ConnectionAbortedError("the client is closed")
+            yield
         finally:
-            del self._running[probe]
+            del self._running[running]
 
     def _secured(self, plain: socket.socket, host: str) -> socket.socket:
         """Adds the client's TLS, if it has any. Raises InvalidRequest if its files have become unusable."""
@@ -107,4 +123,4 @@ class SocketProber:
             context = make_context(self._tls.files)
             context.set_alpn_protocols(["h2"])
             self._context = context
-        return context.wrap_socket(plain, server_hostname=host)
+        return context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)

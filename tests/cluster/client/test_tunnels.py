@@ -4,8 +4,10 @@ import asyncio
 import logging
 import subprocess
 import sys
+from dataclasses import replace
 
 import pytest
+from support.connect_proxy import connect_proxy
 from support.fronts import meet_leaders
 from support.node_certificates import certificates
 from support.nodes import node_processes, running_nodes
@@ -136,3 +138,22 @@ async def test_a_node_answers_a_probe_and_logs_nothing_of_it(tmp_path, caplog, s
         new_lines = node.output.removeprefix(logged).splitlines()
     assert f"{node.grpc} has answered a probe" in caplog.messages
     assert [line for line in new_lines if "info" not in line.lower()] == []
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+async def test_a_client_with_a_proxy_probes_through_it(tmp_path, monkeypatch, has_tls):
+    """Only the proxy knows the way to the node's own address."""
+    with dropping_address() as advertised:
+        (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--advertise-grpc", advertised])
+        tls = False
+        if has_tls:
+            node.certificates = certificates(tmp_path / "tls", node.name)
+            tls = Tls(node.certificates / "ca.crt")
+        port = int(node.grpc.rpartition(":")[2])
+        with running_nodes([node]):
+            async with relay_to(port) as tunnel:
+                with connect_proxy(monkeypatch, {node.grpc: tunnel.port, advertised: port}):
+                    async with AsyncClient([node.grpc], tls=tls, config=replace(PATIENT, use_proxy=True)) as client:
+                        await meet_leaders(client)
+                        tunnel.is_silent = True
+                        assert await client.set("k", "v")

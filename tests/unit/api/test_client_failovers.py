@@ -40,11 +40,9 @@ CALLS = {
 }
 
 
-def new_network(nodes, failures, seed=0, config=None):
+def new_network(nodes, failures, seed=0):
     """A client that was given only the service. `failures` has the reasons by address, and may change."""
-    return ScriptedNetwork(
-        endpoints=[SERVICE], topology=lambda: topology(nodes), failure_at=failures.get, seed=seed, config=config
-    )
+    return ScriptedNetwork(endpoints=[SERVICE], topology=lambda: topology(nodes), failure_at=failures.get, seed=seed)
 
 
 def silent_nodes(nodes):
@@ -230,76 +228,30 @@ def test_a_client_leaves_a_given_endpoint_that_is_another_name_of_a_lost_node(re
         assert succeeds(network, within_s=4.1), seed
 
 
-@pytest.mark.parametrize("kind", CALLS)
-def test_the_retries_of_a_client_with_a_proxy_avoid_nodes_that_it_has_never_reached(kind):
-    """It can't probe, and the backoffs of the nodes have ended. The service refuses connections for two seconds."""
-    network = new_network(9, silent_nodes(9), config=ClientConfig(use_proxy=True))
-    for address in ("n0:1", "n1:1"):
-        assert succeeds(network, "get")
-        network.core.routing.mark_unreachable(address, network.now)
-    network.pass_time(10.0)
-    back_at = network.now + 2.0
-    network.failure_at = lambda address: (
-        "NO_ANSWER" if address != SERVICE else "NO_ENDPOINT" if network.now < back_at else None
-    )
-    assert succeeds(network, kind, within_s=4.0)
-
-
-def test_a_client_with_a_proxy_returns_to_nodes_that_were_down():
-    failures = dict.fromkeys(["n0:1", "n1:1", "n2:1"], "NO_ENDPOINT")
-    network = new_network(3, failures, config=ClientConfig(use_proxy=True))
-    assert succeeds(network, "get")
-    network.core.routing.mark_unreachable("n0:1", network.now)
-    network.pass_time(10.0)
-    failures.clear()
-    assert succeeds(network, "get")
-    failures |= dict.fromkeys([SERVICE, "n2:1"], "NO_ENDPOINT")
-    assert succeeds(network, "query")
-
-
-@pytest.mark.parametrize("kind", ["query", "stale query"])
-def test_a_client_with_a_proxy_tries_the_nodes_again_if_its_endpoint_stays_down(kind):
-    """These calls do not go to a leader, which would show that the proxy reaches the nodes."""
-    failures = dict.fromkeys(["n0:1", "n1:1", "n2:1"], "NO_ENDPOINT")
-    network = new_network(3, failures, config=ClientConfig(use_proxy=True))
-    for _ in range(10):
-        assert succeeds(network, kind)
-    failures.clear()
-    network.pass_time(60.0)
-    failures[SERVICE] = "NO_ENDPOINT"
-    assert succeeds(network, kind)
-
-
-def network_behind_a_proxy(nodes, reason, seed=0):
-    """The client has learned that its proxy fails at the nodes with this reason, and their backoffs have ended."""
-    network = new_network(nodes, dict.fromkeys(silent_nodes(nodes), reason), seed, ClientConfig(use_proxy=True))
-    for _ in range(12):
-        network.run(query(network.core))
-    network.pass_time(60.0)
-    assert succeeds(network)
+def network_without_nodes(nodes, reason):
+    """The client has long failed at all nodes' own addresses with this reason, and has never reached one."""
+    network = new_network(nodes, dict.fromkeys(silent_nodes(nodes), reason))
+    while network.now < 60:
+        assert succeeds(network)
+        network.pass_time(5.0)
     return network
 
 
-def fail_service(network, reason, seconds):
-    back_at, earlier = network.now + seconds, network.failure_at
-    network.failure_at = lambda address: reason if address == SERVICE and network.now < back_at else earlier(address)
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("reason", ["NO_ENDPOINT", "NO_ANSWER"])
+def test_a_client_that_reaches_no_node_returns_to_its_endpoint_late_in_a_call(reason, kind):
+    network = network_without_nodes(20, reason)
+    back_at = network.now + 8.0
+    network.failure_at = lambda at: reason if at != SERVICE else "NO_ENDPOINT" if network.now < back_at else None
+    assert succeeds(network, kind, within_s=9.0)
 
 
 @pytest.mark.parametrize("kind", CALLS)
-@pytest.mark.parametrize(("nodes", "reason"), [(20, "NO_ENDPOINT"), (3, "NO_ANSWER")], ids=["refused", "dropped"])
-def test_a_client_with_a_proxy_returns_to_its_endpoint_late_in_a_call(nodes, reason, kind):
-    """The endpoint is down for more than half of the call's time, and the proxy really does not reach the nodes."""
-    for seed in range(3):
-        network = network_behind_a_proxy(nodes, reason, seed)
-        fail_service(network, "NO_ENDPOINT", 6.0)
-        assert succeeds(network, kind), seed
-
-
-def test_a_long_wait_for_a_lock_does_not_send_other_calls_to_nodes_behind_a_proxy():
-    network = network_behind_a_proxy(9, "NO_ANSWER")
-    fail_service(network, "LOCKED", 6.0)
-    assert succeeds(network, "get")
-    assert succeeds(network, "stale query", within_s=0.1)
+@pytest.mark.parametrize("reason", ["NO_ENDPOINT", "NO_ANSWER", "NO_QUORUM"])
+def test_a_client_finds_nodes_that_were_down_if_its_endpoint_and_the_leader_are_gone(reason, kind):
+    network = network_without_nodes(3, "NO_ENDPOINT")
+    network.failure_at = {SERVICE: reason, "n2:1": "NO_ENDPOINT"}.get
+    assert succeeds(network, kind)
 
 
 @pytest.mark.parametrize(("timeout_s", "requests"), [(10.0, 3), (2.0, 1)])

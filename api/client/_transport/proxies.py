@@ -1,0 +1,74 @@
+"""Takes a probe through the HTTP proxy that gRPC uses for the client's calls, if it has `use_proxy`.
+
+gRPC does not tell which proxy it has chosen, and its rules differ from those of `urllib`. So they are repeated here,
+and a test compares both. A difference could only make a probe wrong: calls always go through gRPC.
+"""
+
+import os
+import socket
+from base64 import b64encode
+from ipaddress import ip_address, ip_network
+from typing import NamedTuple
+from urllib.parse import unquote_to_bytes, urlsplit
+
+from ..._internal.wire.addresses import join_address
+
+PROXY_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
+EXCLUSION_VARIABLES = ("no_grpc_proxy", "no_proxy")
+"""Of each group, the first that is set counts, even if it is empty. gRPC ignores the names in capitals."""
+
+DEFAULT_PORT = 443
+"""gRPC's default for any address, also that of a proxy."""
+
+RESPONSE_BYTES_MAX = 8192
+
+
+class Tunnel(NamedTuple):
+    """The address of a proxy, and the request that makes it connect to a node."""
+
+    host: str
+    port: int
+    request: bytes
+
+
+def tunnel_to(host: str, port: int) -> Tunnel | None:
+    """The way to a node, or None if gRPC connects to it directly. Raises ValueError if the proxy's URL is malformed."""
+    proxy = urlsplit(_first_variable(PROXY_VARIABLES))
+    if proxy.scheme != "http" or not proxy.hostname or _is_excluded(host):
+        return None
+    target = join_address(host, port)
+    lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
+    if credentials := proxy.netloc.rpartition("@")[0]:
+        lines.append(f"Proxy-Authorization: Basic {b64encode(unquote_to_bytes(credentials)).decode()}")
+    request = "\r\n".join([*lines, "", ""])
+    return Tunnel(proxy.hostname, proxy.port or DEFAULT_PORT, request.encode())
+
+
+def open_tunnel(connection: socket.socket, tunnel: Tunnel) -> bool:
+    """Sends the request to the proxy, and returns whether it has agreed. Raises OSError."""
+    connection.sendall(tunnel.request)
+    response = b""
+    while not response.endswith((b"\r\n\r\n", b"\n\n")):
+        byte = connection.recv(1)  # what follows the response is the node's
+        if not byte or len(response) == RESPONSE_BYTES_MAX:
+            return False
+        response += byte
+    status = response.partition(b" ")[2]
+    return status.startswith(b"2")
+
+
+def _first_variable(names: tuple[str, ...]) -> str:
+    return next((os.environ[name] for name in names if name in os.environ), "")
+
+
+def _is_excluded(host: str) -> bool:
+    """Whether an entry of the list is the end of the host's name, or a subnet with its IP address."""
+    entries = [each.strip().lower() for each in _first_variable(EXCLUSION_VARIABLES).split(",") if each]
+    return any(host.lower().endswith(each) or _is_in_subnet(host, each) for each in entries)
+
+
+def _is_in_subnet(host: str, subnet: str) -> bool:
+    try:
+        return "/" in subnet and ip_address(host) in ip_network(subnet, strict=False)
+    except ValueError:  # one of them is a name
+        return False
