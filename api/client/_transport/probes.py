@@ -78,8 +78,10 @@ class SocketProber:
 
     def _answers_at(self, family: socket.AddressFamily, target: Any, host: str, tunnel: Tunnel | None) -> bool:
         try:
+            # Early releases of Python 3.11 leak a socket that is reset before its wrap, so nothing slow lies between.
+            context = self._tls_context()
             with socket.socket(family) as plain:
-                return self._connect(plain, target, tunnel) and self._exchange_prefaces(plain, host)
+                return self._connect(plain, target, tunnel) and self._exchange_prefaces(plain, host, context)
         except (ssl.SSLCertVerificationError, InvalidRequest):
             # gRPC has its own rules for certificates, and explains what is wrong. The files may also have changed.
             self._context = None
@@ -97,8 +99,9 @@ class SocketProber:
             plain.connect(target)
             return tunnel is None or open_tunnel(plain, tunnel)
 
-    def _exchange_prefaces(self, plain: socket.socket, host: str) -> bool:
-        with self._secured(plain, host) as probe, self._interruptible(probe):
+    def _exchange_prefaces(self, plain: socket.socket, host: str, context: ssl.SSLContext | None) -> bool:
+        probe = context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False) if context else plain
+        with probe, self._interruptible(probe):
             if isinstance(probe, ssl.SSLSocket):
                 probe.do_handshake()
             probe.sendall(HTTP2_PREFACE)
@@ -115,12 +118,12 @@ class SocketProber:
         finally:
             del self._running[running]
 
-    def _secured(self, plain: socket.socket, host: str) -> socket.socket:
-        """Adds the client's TLS, if it has any. Raises InvalidRequest if its files have become unusable."""
+    def _tls_context(self) -> ssl.SSLContext | None:
+        """The client's TLS, if it has any. Raises InvalidRequest if its files have become unusable."""
         if self._tls is None:
-            return plain
+            return None
         if (context := self._context) is None:
             context = make_context(self._tls.files)
             context.set_alpn_protocols(["h2"])
             self._context = context
-        return context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False)
+        return context

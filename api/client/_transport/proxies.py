@@ -5,6 +5,7 @@ and a test compares both. A difference could only make a probe wrong: calls alwa
 """
 
 import os
+import re
 import socket
 from base64 import b64encode
 from ipaddress import ip_address, ip_network
@@ -16,6 +17,9 @@ from ..._internal.wire.addresses import join_address
 PROXY_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
 EXCLUSION_VARIABLES = ("no_grpc_proxy", "no_proxy")
 """Of each group, the first that is set counts, even if it is empty. gRPC ignores the names in capitals."""
+
+PROXY_URL = re.compile(r"http://(?:(?P<credentials>[^/?#]*)@)?(?P<address>[^/?#]+)")
+"""`urlsplit` would refuse a password with a bracket, which gRPC accepts."""
 
 DEFAULT_PORT = 443
 """gRPC's default for any address, also that of a proxy."""
@@ -33,15 +37,16 @@ class Tunnel(NamedTuple):
 
 def tunnel_to(host: str, port: int) -> Tunnel | None:
     """The way to a node, or None if gRPC connects to it directly. Raises ValueError if the proxy's URL is malformed."""
-    proxy = urlsplit(_first_variable(PROXY_VARIABLES))
-    if proxy.scheme != "http" or not proxy.hostname or _is_excluded(host):
+    url = PROXY_URL.match(_first_variable(PROXY_VARIABLES))
+    if url is None or _is_excluded(host):
         return None
     target = join_address(host, port)
     lines = [f"CONNECT {target} HTTP/1.1", f"Host: {target}"]
-    if credentials := proxy.netloc.rpartition("@")[0]:
+    if credentials := url["credentials"]:
         lines.append(f"Proxy-Authorization: Basic {b64encode(unquote_to_bytes(credentials)).decode()}")
     request = "\r\n".join([*lines, "", ""])
-    return Tunnel(proxy.hostname, proxy.port or DEFAULT_PORT, request.encode())
+    proxy = urlsplit(f"//{url['address']}")
+    return Tunnel(proxy.hostname or "", proxy.port or DEFAULT_PORT, request.encode())
 
 
 def open_tunnel(connection: socket.socket, tunnel: Tunnel) -> bool:
@@ -62,9 +67,13 @@ def _first_variable(names: tuple[str, ...]) -> str:
 
 
 def _is_excluded(host: str) -> bool:
-    """Whether an entry of the list is the end of the host's name, or a subnet with its IP address."""
-    entries = [each.strip().lower() for each in _first_variable(EXCLUSION_VARIABLES).split(",") if each]
-    return any(host.lower().endswith(each) or _is_in_subnet(host, each) for each in entries)
+    entries = [each.strip() for each in _first_variable(EXCLUSION_VARIABLES).split(",")]
+    return any(_is_in_domain(host, each) or _is_in_subnet(host, each) for each in entries if each)
+
+
+def _is_in_domain(host: str, domain: str) -> bool:
+    """Compares whole labels, as gRPC 1.86 does. Version 1.62 also took `db` for a domain of `ringhold-db`."""
+    return f".{host}".lower().endswith(f".{domain.removeprefix('.')}".lower())
 
 
 def _is_in_subnet(host: str, subnet: str) -> bool:

@@ -141,8 +141,9 @@ async def test_a_node_answers_a_probe_and_logs_nothing_of_it(tmp_path, caplog, s
 
 
 @pytest.mark.parametrize("has_tls", [False, True])
-async def test_a_client_with_a_proxy_probes_through_it(tmp_path, monkeypatch, has_tls):
+async def test_a_client_with_a_proxy_probes_through_it(tmp_path, monkeypatch, caplog, has_tls):
     """Only the proxy knows the way to the node's own address."""
+    caplog.set_level(logging.DEBUG, "ringhold.client")
     with dropping_address() as advertised:
         (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--advertise-grpc", advertised])
         tls = False
@@ -157,3 +158,4 @@ async def test_a_client_with_a_proxy_probes_through_it(tmp_path, monkeypatch, ha
                         await meet_leaders(client)
                         tunnel.is_silent = True
                         assert await client.set("k", "v")
+    assert f"{advertised} has answered a probe" in caplog.messages

@@ -51,6 +51,7 @@ def test_a_refusing_or_malformed_address_does_not_answer():
     [
         ("localhost", "http_proxy=http://PROXY", True),
         ("localhost", "http_proxy=http://ann:p%40ss:word@PROXY/", True),
+        ("localhost", "http_proxy=http://ann:p[w@PROXY", True),
         ("localhost", "grpc_proxy=http://PROXY;https_proxy=", True),
         ("localhost", "https_proxy=;http_proxy=http://PROXY", False),
         ("localhost", "HTTPS_PROXY=http://PROXY", False),
@@ -58,6 +59,8 @@ def test_a_refusing_or_malformed_address_does_not_answer():
         ("localhost", "https_proxy=PROXY", False),
         ("localhost", "https_proxy=http://PROXY;no_proxy=example.invalid,, LocalHost", False),
         ("localhost", "https_proxy=http://PROXY;no_proxy=local,*,127.0.0.0/8", True),
+        ("localhost", "https_proxy=http://PROXY;no_proxy=host, ", True),
+        ("localhost", "https_proxy=http://PROXY;no_proxy=.localhost", False),
         ("localhost", "https_proxy=http://PROXY;no_grpc_proxy=;no_proxy=localhost", True),
         ("127.0.0.1", "https_proxy=http://PROXY;no_proxy=127.0.0.9/24", False),
         ("127.0.0.1", "https_proxy=http://PROXY;no_proxy=127.0.1.0/24,::1/0", True),
