@@ -68,10 +68,8 @@ class ReplicaSet:
         make_replica: ReplicaFactory,
         generation: int,
     ) -> None:
-        rebuilt_engine = load_rebuilt_engine(engine)
-        self._rebuilt_since = 0 if rebuilt_engine is None else rebuilt_engine.generation
-        """The generation in which the engine was rebuilt, because the old one was lost; 0 if it never was. The replicas
-        of the old engine are unknown."""
+        self._is_rebuilt = load_rebuilt_engine(engine) is not None
+        """Whether the engine replaces one that was lost. The replicas of the old engine are unknown."""
         self._engine = self.engine = engine
         self._clock = clock
         self.replicas = replicas
@@ -114,7 +112,7 @@ class ReplicaSet:
         True for all groups without a record if the engine was rebuilt: it is unknown which replicas the old one had.
         """
         record = self.records.get(group)
-        return record.status != HEALTHY if record is not None else self._rebuilt_since > 0
+        return record.status != HEALTHY if record is not None else self._is_rebuilt
 
     def not_leader(self, group: int) -> NotLeader:
         """The error for a request that needs the leader, with what this node knows of the group."""
@@ -357,15 +355,16 @@ class ReplicaSet:
         It is sent when the tombstone is durable.
 
         A replica is created by a snapshot offer if its id is higher than those of all replicas that were here. If these
-        are unknown, it must have been added to repair the loss that made them unknown, or a later one
+        are unknown, it must have been added in answer to a GONE that was sent after the loss
         (docs/internals/consensus.md). Raises InvalidMessage.
         """
         if message.kind not in messages.LEADER_KINDS:
             return None
         group, replica_id = message.group, message.target_replica
-        record = self.records.get(group, ReplicaRecord(status=GONE, loss_generation=self._rebuilt_since))
+        record = self.records.get(group, ReplicaRecord(status=GONE))
         is_known_gone = group in self.records and record.status == GONE and replica_id <= record.replica_id
-        if replica_id < record.replica_id or is_known_gone or message.loss_generation < record.loss_generation:
+        may_have_existed = message.loss_generation < self._loss_generation_min(record)
+        if replica_id < record.replica_id or is_known_gone or may_have_existed:
             self._write_loop.call_after_sync(lambda: self._send_gone(peer_id, message))
             return None
         if message.kind != SNAPSHOT_OFFER or replica_id == 0:
@@ -378,6 +377,14 @@ class ReplicaSet:
                 raise InvalidMessage(f"a snapshot is offered to replica {replica_id}, which that entry has not added")
             self.destroy_replica(group, f"it is replaced by replica {replica_id}")
         return self._create_replica(group, replica_id)
+
+    def _loss_generation_min(self, record: ReplicaRecord) -> int:
+        """The generation whose GONE proves that a replica was added after all that this node may have forgotten.
+
+        A rebuilt engine without replicas is accepted even on an outdated disk (`GenerationTooLow`). The node may have
+        had replicas since that disk's tombstones and its rebuild, so only an answer to this process proves it.
+        """
+        return self._generation if self._is_rebuilt and record.status == GONE else record.loss_generation
 
     def _send_gone(self, peer_id: str, message: RaftMessage) -> None:
         self._write_loop.send(

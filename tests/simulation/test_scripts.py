@@ -5,6 +5,7 @@ import re
 import pytest
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import BUG_SCRIPTS, PATH_SCRIPTS
+from simulation.workloads.storage_scripts import rebuilt_engine_with_a_tombstone_is_restored
 from simulation.world.scripted import run_script
 
 pytestmark = pytest.mark.long
@@ -19,6 +20,7 @@ SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_
     "leader_gets_only_heartbeats",
     "damaged_row_is_read",
     "node_starts_on_an_outdated_copy",
+    "engine_is_removed_from_an_outdated_copy",
     "node_starts_with_a_damaged_entry",
     "node_starts_with_a_damaged_vote",
     "node_crashes_during_an_installation",
@@ -34,6 +36,12 @@ def test_a_script_keeps_all_guarantees_and_takes_its_paths(script) -> None:
     result = run_script(script)
     assert not result.violations, "\n".join([result.tail, *result.violations])
     assert [path for path, each in PATH_SCRIPTS.items() if each is script and not result.counts[path]] == []
+
+
+def test_an_outdated_tombstone_brings_no_replica_back() -> None:
+    result = run_script(rebuilt_engine_with_a_tombstone_is_restored)
+    assert not result.violations, "\n".join([result.tail, *result.violations])
+    assert result.counts["generation forgotten"] == 1
 
 
 @pytest.mark.exhaustive

@@ -26,6 +26,7 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
     "damage_spread_by_snapshots": (storage_scripts.followers_are_rebuilt_from_a_damaged_leader, "got DataLoss"),
     "damaged_log_cut_off": (storage_scripts.node_starts_with_a_damaged_entry, "restarts .* with a log up to"),
     "damaged_vote_reset": (storage_scripts.node_starts_with_a_damaged_vote, "restarts .* without its vote"),
+    "generation_of_rebuild_trusted": (storage_scripts.engine_is_removed_from_an_outdated_copy, "it was destroyed"),
     "log_dropped_before_install_ended": (
         storage_scripts.node_crashes_during_an_installation,
         "restarts .* with a log up to",

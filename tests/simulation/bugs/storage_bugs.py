@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
+from ringhold.node.own_records.rebuilt_engine import load_rebuilt_engine
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.messages import LEADER_KINDS
 from ringhold.node.replication import raft_storage
@@ -71,9 +72,26 @@ def old_replica_id_accepted() -> Iterator[None]:
 
     def make(original: Any) -> Any:
         def strange(self: ReplicaSet, peer_id: str, message: Any) -> Any:
-            is_unknown = message.group not in self.records and self._rebuilt_since
+            is_unknown = message.group not in self.records and self._is_rebuilt
             if is_unknown and message.kind in LEADER_KINDS:
                 return recreated_replica(self, message.group, message.target_replica)
+            return original(self, peer_id, message)
+
+        return strange
+
+    with patched(seams.REPLICA_SET_HANDLE_UNKNOWN_REPLICA, make):
+        yield
+
+
+@contextmanager
+def generation_of_rebuild_trusted() -> Iterator[None]:
+    """A node that has lost its engine creates any replica that was added since the generation of the rebuild."""
+
+    def make(original: Any) -> Any:
+        def strange(self: ReplicaSet, peer_id: str, message: Any) -> Any:
+            rebuilt = load_rebuilt_engine(self.engine)
+            if rebuilt is not None and message.loss_generation >= rebuilt.generation:
+                message.loss_generation = self._generation
             return original(self, peer_id, message)
 
         return strange
@@ -314,6 +332,7 @@ RARE_STORAGE_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     copied_disk_accepted,
     damage_spread_by_snapshots,
     damaged_vote_reset,
+    generation_of_rebuild_trusted,
     learner_promoted_before_catching_up,
     rows_served_while_installing,
 )

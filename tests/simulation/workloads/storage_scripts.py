@@ -124,6 +124,44 @@ async def node_starts_on_an_outdated_copy(cluster: ScriptedCluster) -> None:
         cluster.simulator.history.add_violation(f"a node accepts {copy.name}, which runs on a copy of a disk")
 
 
+async def engine_is_removed_from_an_outdated_copy(cluster: ScriptedCluster) -> None:
+    """The copy repeats the generation in which the node has last lost its engine, and a voter waits for a snapshot."""
+    follower = cluster.leader_first()[1]
+    backup = follower.backup()
+    follower.is_damaged = True
+    follower.crash(0.0, silently=False)
+    follower.wipe()
+    await cluster.heal()
+    await cluster.write_large_records()
+    cluster.give_up_rows(follower)
+    await cluster.running_installation(follower)
+    follower.crash(0.0, silently=False)
+    follower.restore(backup)
+    follower.wipe()
+    await cluster.simulator._nemesis.disks._run_restored(follower)
+
+
+async def rebuilt_engine_with_a_tombstone_is_restored(cluster: ScriptedCluster) -> None:
+    """The backup has no replicas, as if they had all moved away. Since then, the node has got new ones."""
+    follower = cluster.leader_first()[1]
+    follower.is_damaged = True
+    follower.crash(0.0, silently=False)
+    follower.wipe()
+    follower.boot()
+    follower.process.run(follower.node.replication.replica_set.destroy_replica, GROUP, "the script says so")
+    backup = follower.backup()
+    await cluster.heal()
+    await cluster.write_large_records()
+    follower.crash(0.0, silently=False)
+    await cluster.heal()
+    cluster.give_up_rows(follower)
+    await cluster.running_installation(follower)
+    follower.crash(0.0, silently=False)
+    follower.restore(backup)
+    follower.environment.on_engine_lost(follower)
+    await cluster.simulator._nemesis.disks._run_restored(follower)
+
+
 async def disk_is_lost_permanently(cluster: ScriptedCluster) -> None:
     """The nemesis wipes engines until it decides that a machine never returns. A new node replaces it."""
     await cluster.write_large_records()

@@ -95,13 +95,14 @@ async def test_a_rebuilt_node_creates_only_replicas_that_were_added_after_the_lo
             (40, APPEND, 0),
             (100, SNAPSHOT_OFFER, 0),
             (100, CONFIRM_LEADER, 0),
-            (100, SNAPSHOT_OFFER, REBUILT_IN_GENERATION - 1),
+            (100, SNAPSHOT_OFFER, REBUILT_IN_GENERATION),  # a restored disk may have repeated that generation
+            (100, SNAPSHOT_OFFER, GENERATION - 1),
         ):
             send(replication, replica_id, kind, loss_generation)
             await eventually(lambda: transport.messages)
             assert transport.take_gone() == [(replica_id, GENERATION)]
             assert not replication.groups.has_replica(GROUP)
-        send(replication, 200, SNAPSHOT_OFFER, REBUILT_IN_GENERATION)
+        send(replication, 200, SNAPSHOT_OFFER, GENERATION)
         assert replication.replica_set.replica_id(GROUP) == 200
         send(replication, 100, SNAPSHOT_OFFER, 0)
         await eventually(lambda: transport.take_gone() == [(100, GENERATION)])
