@@ -194,10 +194,11 @@ class DataDirectory:
         self._check_new()
         return self._store(Identity(new_node_id(), name, cluster, engine, generation=0, former=stored.node_id))
 
-    def replace_founding_node(self, *, new_node_id: Callable[[], str] = random_node_id) -> Identity:
+    def renew_node_id(self, *, new_node_id: Callable[[], str] = random_node_id) -> Identity:
         """Store the identity of a new node in place of one that lost its engine before its cluster was formed.
 
-        The lost engine may have voted, so its node id is not used again. Durable on return.
+        The lost engine may have voted, so its node id is not used again. That holds even if the identity names no
+        cluster: the directory may be an image from before the node joined. Durable on return.
         """
         stored = self.identity()
         assert stored is not None, "the folder is new"

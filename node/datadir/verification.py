@@ -127,7 +127,7 @@ def _find_missing_records(engine: Engine, cluster_id: str) -> EngineLoss | None:
 class EngineOpener:
     """Opens the engine of a data directory, and replaces it with an empty one if it is not complete.
 
-    If the engine is lost before the node's cluster is formed, the directory gets the identity of a new node.
+    If the engine is lost before the directory belongs to a formed cluster, it gets the identity of a new node.
 
     `seeds` are the addresses of other nodes. `open_engine` opens the engine in a directory. `random_bits(count)` makes
     engine ids unique. `needs_new_engine_id` is true if the other nodes know a later generation of this node than the
@@ -153,7 +153,9 @@ class EngineOpener:
             self._replace(engine, loss)
             engine = self.open_engine(self.folder.engine_path)
         elif isinstance(synced, PositionLost):
-            self._create_position_file()  # the directory is new
+            if self.identity.generation > 1:  # only the identity is left of an earlier start
+                self.folder.renew_node_id()
+            self._create_position_file()
         elif synced.damaged_slots:
             self.log("position_file_repaired", path=str(self._position_path))
         if self.needs_new_engine_id and engine is not None and loss is None:
@@ -204,8 +206,8 @@ class EngineOpener:
             raise cluster_id_mismatch(self.folder.path, self.identity.cluster_id, salvaged.topology.cluster_id)
         if self.identity.formed:
             self._check_other_nodes(loss, salvaged)
-        elif self.identity.cluster_id:
-            self.folder.replace_founding_node()  # first: the old node id must not return without its votes
+        else:
+            self.folder.renew_node_id()  # first: the old node id must not return without its votes
         archive = None if salvaged.is_empty else self._archive_engine()
         self._position_path.unlink(missing_ok=True)
         (self.folder.path / DAMAGE_FILE).unlink(missing_ok=True)

@@ -222,11 +222,11 @@ class Machine:
         self.mark = MemoryPositionStore(
             EnginePosition(new_engine_id(self.generation, self.rng.getrandbits), 0), self.clock.now
         )
-        if self.cluster_id and not self.is_formed:
+        if not self.is_formed:
             self.node_id, self.cluster_id = f"{self.node_id}-{self.generation}", ""
             self._record(f"is the new node {self.node_id}")
             self.environment.trace.count("new node in place of a founding one")
-        elif self.cluster_id:
+        else:
             record = RebuiltEngine(self.cluster_id, self.generation, loss.reason, loss.batches_lost)
             SequencedEngine(self.engine, self.mark).write(
                 WriteBatch({REBUILT_ENGINE_KEY: record.encode(), **dict(remains.members)})

@@ -399,16 +399,28 @@ def end(folder: DataDirectory, engine: Engine) -> None:
     folder.close()
 
 
-def test_the_engine_of_a_node_without_a_cluster_is_replaced(tmp_path: Path) -> None:
-    """It is not marked as rebuilt, because the node has neither votes nor data."""
-    for damage in (delete_rows, delete_position_file, corrupt_rows, write_note):
-        shutil.rmtree(tmp_path / "node", ignore_errors=True)
-        disk = Disk(tmp_path / "node", "sqlite", seeds=[])
-        disk.start_and_stop(lambda folder, engine: engine.write(WriteBatch({b"\x01x": add_checksum(b"")})))
+def keep_only_the_identity(disk: Disk) -> None:
+    shutil.rmtree(disk.engine)
+    delete_position_file(disk)
+
+
+@pytest.mark.parametrize(
+    "damage", [None, delete_rows, delete_position_file, corrupt_rows, write_note, keep_only_the_identity]
+)
+def test_a_node_without_a_cluster_gets_a_new_id_with_a_new_engine(tmp_path: Path, damage) -> None:
+    """The directory may be an image from before the node joined and voted. A complete engine keeps the id."""
+    disk = Disk(tmp_path / "node", "sqlite", seeds=[])
+    folder, engine = disk.open()
+    engine.write(WriteBatch({b"\x01x": add_checksum(b"")}))
+    asyncio.run(engine.sync())
+    end(folder, engine)
+    if damage:
         damage(disk)
-        folder, engine = disk.open()
-        assert (load_rebuilt_engine(engine), engine.scan(b"", b"\xff", limit=9)) == (None, [])
-        end(folder, engine)
+    folder, engine = disk.open()
+    is_kept = damage is None
+    assert (folder.identity().node_id == NODE_ID, bool(engine.scan(b"", b"\xff", limit=9))) == (is_kept, is_kept)
+    assert load_rebuilt_engine(engine) is None
+    end(folder, engine)
 
 
 def test_an_archived_engine_is_not_accepted_again(disk: Disk) -> None:
