@@ -84,6 +84,8 @@ class ReplicaSet:
         """The record of the last replica of each group. A destroyed replica has status GONE."""
         self.repair = ReplicaRepair(engine=engine, replicas=replicas, records=self.records)
         self.sizes = ReplicaSizes(engine=engine, state_machines=self.state_machines, clock=clock)
+        self._first_refused: dict[tuple[int, str], tuple[int, int]] = {}
+        """By group and leader: its latest term, and the first replica id that has got a GONE in that term."""
         self._deleting: dict[int, None] = {}
         self._kept: set[int] = set()
         """The groups whose destroyed replica still has its data."""
@@ -363,9 +365,8 @@ class ReplicaSet:
         group, replica_id = message.group, message.target_replica
         record = self.records.get(group, ReplicaRecord(status=GONE))
         is_known_gone = group in self.records and record.status == GONE and replica_id <= record.replica_id
-        may_have_existed = message.loss_generation < self._loss_generation_min(record)
-        if replica_id < record.replica_id or is_known_gone or may_have_existed:
-            self._write_loop.call_after_sync(lambda: self._send_gone(peer_id, message))
+        if replica_id < record.replica_id or is_known_gone or self._may_have_existed(peer_id, message, record):
+            self._refuse(peer_id, message)
             return None
         if message.kind != SNAPSHOT_OFFER or replica_id == 0:
             return None
@@ -378,13 +379,24 @@ class ReplicaSet:
             self.destroy_replica(group, f"it is replaced by replica {replica_id}")
         return self._create_replica(group, replica_id)
 
-    def _loss_generation_min(self, record: ReplicaRecord) -> int:
-        """The generation whose GONE proves that a replica was added after all that this node may have forgotten.
+    def _may_have_existed(self, peer_id: str, message: RaftMessage, record: ReplicaRecord) -> bool:
+        """Whether this node may have had the replica that a leader writes to, and have forgotten it.
 
-        A rebuilt engine without replicas is accepted even on an outdated disk (`GenerationTooLow`). The node may have
-        had replicas since that disk's tombstones and its rebuild, so only an answer to this process proves it.
+        A rebuilt engine without replicas is accepted even on an outdated disk (`GenerationTooLow`), whose tombstones
+        are old and whose generations repeat earlier ones. So it trusts only a replica that the leader has added after a
+        GONE from this process, in the same term.
         """
-        return self._generation if self._is_rebuilt and record.status == GONE else record.loss_generation
+        if not self._is_rebuilt or record.status != GONE:
+            return message.loss_generation < record.loss_generation
+        term, refused_id = self._first_refused.get((message.group, peer_id), (None, 0))
+        is_successor = message.term == term and message.target_replica > refused_id
+        return not is_successor or message.loss_generation < self._generation
+
+    def _refuse(self, peer_id: str, message: RaftMessage) -> None:
+        term, _ = self._first_refused.get((message.group, peer_id), (None, 0))
+        if message.term != term:
+            self._first_refused[message.group, peer_id] = (message.term, message.target_replica)
+        self._write_loop.call_after_sync(lambda: self._send_gone(peer_id, message))
 
     def _send_gone(self, peer_id: str, message: RaftMessage) -> None:
         self._write_loop.send(

@@ -7,7 +7,7 @@ from typing import Any
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
 from ringhold.node.own_records.rebuilt_engine import load_rebuilt_engine
 from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.raft.messages import LEADER_KINDS
+from ringhold.node.raft.messages import LEADER_KINDS, SNAPSHOT_OFFER
 from ringhold.node.replication import raft_storage
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
@@ -90,8 +90,9 @@ def generation_of_rebuild_trusted() -> Iterator[None]:
     def make(original: Any) -> Any:
         def strange(self: ReplicaSet, peer_id: str, message: Any) -> Any:
             rebuilt = load_rebuilt_engine(self.engine)
-            if rebuilt is not None and message.loss_generation >= rebuilt.generation:
-                message.loss_generation = self._generation
+            is_offer = message.kind == SNAPSHOT_OFFER and message.group not in self.records
+            if is_offer and rebuilt is not None and message.loss_generation >= rebuilt.generation:
+                return recreated_replica(self, message.group, message.target_replica)
             return original(self, peer_id, message)
 
         return strange

@@ -77,10 +77,12 @@ async def running_groups(
         await end_tasks(loops)
 
 
-def send(replication: Replication, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_generation: int = 0) -> None:
+def send(
+    replication: Replication, replica_id: int, kind: RaftKind = SNAPSHOT_OFFER, loss_generation: int = 0, term: int = 2
+) -> None:
     """A message from the leader of the group."""
     message = RaftMessage(
-        kind=kind, group=GROUP, term=2, target_replica=replica_id, source_replica=1, loss_generation=loss_generation
+        kind=kind, group=GROUP, term=term, target_replica=replica_id, source_replica=1, loss_generation=loss_generation
     )
     message.commit = replica_id
     replication.inbox.receive("leader", [message], 0)
@@ -107,6 +109,18 @@ async def test_a_rebuilt_node_creates_only_replicas_that_were_added_after_the_lo
         send(replication, 100, SNAPSHOT_OFFER, 0)
         await eventually(lambda: transport.take_gone() == [(100, GENERATION)])
         assert replication.replica_set.replica_id(GROUP) == 200
+
+
+@virtual_time
+async def test_a_rebuilt_node_does_not_take_its_generation_for_proof() -> None:
+    """On a restored disk, an earlier process had the same one, and a leader may know of it only from the log."""
+    async with running_groups(MemoryEngine(), rebuilt_since=GENERATION) as (replication, transport):
+        for replica_id, term in ((9, 2), (14, 3), (14, 3)):
+            send(replication, replica_id, loss_generation=GENERATION, term=term)
+            await eventually(lambda: transport.messages)
+            assert transport.take_gone() == [(replica_id, GENERATION)]
+        send(replication, 20, loss_generation=GENERATION, term=3)
+        assert replication.replica_set.replica_id(GROUP) == 20
 
 
 @virtual_time
