@@ -127,7 +127,7 @@ def _find_missing_records(engine: Engine, cluster_id: str) -> EngineLoss | None:
 class EngineOpener:
     """Opens the engine of a data directory, and replaces it with an empty one if it is not complete.
 
-    If the engine is lost before the directory belongs to a formed cluster, it gets the identity of a new node.
+    If the engine is lost or removed before the directory belongs to a formed cluster, the node gets a new id.
 
     `seeds` are the addresses of other nodes. `open_engine` opens the engine in a directory. `random_bits(count)` makes
     engine ids unique. `needs_new_engine_id` is true if the other nodes know a later generation of this node than the
@@ -149,13 +149,13 @@ class EngineOpener:
         """
         synced = read_synced_position(self.folder)
         engine, loss = self._open_and_verify(synced)
+        if engine is not None and loss is None and self.identity.generation > 1 and load_position(engine) is None:
+            self.folder.renew_node_id()  # nothing is left of an earlier start, although it may have joined a cluster
         if loss is not None:
             self._replace(engine, loss)
             engine = self.open_engine(self.folder.engine_path)
         elif isinstance(synced, PositionLost):
-            if self.identity.generation > 1:  # only the identity is left of an earlier start
-                self.folder.renew_node_id()
-            self._create_position_file()
+            self._create_position_file()  # the directory is new
         elif synced.damaged_slots:
             self.log("position_file_repaired", path=str(self._position_path))
         if self.needs_new_engine_id and engine is not None and loss is None:

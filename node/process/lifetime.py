@@ -187,8 +187,8 @@ async def run_once(
         node = make_node(
             config, opened, checks, exchange, health, note_damage_and_fail, is_embedded=embedding is not None
         )
-        ports = BoundPorts(server, listeners)
-        servers = await start_servers(node, opened.engine, checks, config, ports, stack, link)
+        await secure_node_id(node, opened)
+        servers = await start_servers(node, opened.engine, checks, config, BoundPorts(server, listeners), stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
         if isinstance(server, Http2Server):  # grpc.aio can end a connection only by its age
@@ -208,6 +208,16 @@ async def run_once(
         finally:
             await drain(node, servers, config.drain_timeout_s)
     return result
+
+
+async def secure_node_id(node: RunningNode, opened: OpenedDirectory) -> None:
+    """Make the start of a node without a cluster durable, before a founder can put its id in a topology.
+
+    After a crash, an empty engine would look like a removed one, and the node would get a new id (`EngineOpener`).
+    """
+    if not opened.identity.formed:
+        node.membership.save_start()
+        await opened.engine.sync()
 
 
 def start_upkeep(node: RunningNode, opened: OpenedDirectory, config: NodeConfig, checks: ClusterChecks) -> None:

@@ -155,6 +155,8 @@ def start_generation(
     ):
         return folder.start_generation()
     folder.open_identity(name=name, cluster=config.cluster, engine=config.engine)
+    if stored is not None and stored.generation == 0 and not stored.formed:
+        folder.renew_node_id()  # an image from the middle of the first start, which may have gone on with that id
     if stored is not None and stored.name != name:
         reason = f"{rename_text(stored.name, name)}. {clone_advice(stored.name)}"
         get_logger("node").warning("node_renamed", old_name=stored.name, new_name=name, reason=reason)

@@ -1,5 +1,6 @@
 """Lost, copied and restored disks: real nodes detect each, and their error messages name the next step."""
 
+import json
 import shutil
 import signal
 from collections.abc import Iterator, Sequence
@@ -13,7 +14,7 @@ from ringhold import Client
 from ringhold.node.datadir.directory import IDENTITY_FILE, DataDirectory, parse_identity
 from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions
 from ringhold.node.quorum_recovery.inspection import open_stopped_node
-from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
+from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition, new_engine_id, read_position_file
 
 pytestmark = pytest.mark.long
 
@@ -221,3 +222,22 @@ def test_a_single_node_without_its_engine_does_not_start(tmp_path: Path) -> None
         assert node.wait() == 1
     assert "DATA_LOSS: the engine in" in node.output
     assert "ringhold recover --unsafe" in node.output
+
+
+@pytest.mark.parametrize("engine", ["sqlite", "rocksdb"])
+def test_a_waiting_founder_keeps_its_id_unless_its_engine_is_removed(tmp_path: Path, engine: str) -> None:
+    """The other founders may have chosen it already. Without its engine, it may be an image of a later voter."""
+    node = node_processes(tmp_path, 3, ["--engine", engine])[1]
+
+    def id_of_a_killed_start() -> str:
+        starts = node.output.count("bootstrap_waiting") if node.log.exists() else 0
+        node.start()
+        wait_until(lambda: node.log.exists() and node.output.count("bootstrap_waiting") > starts, "the node waits")
+        node.kill()
+        return json.loads((node.data_dir / IDENTITY_FILE).read_text())["identity"]["node_id"]
+
+    first = id_of_a_killed_start()
+    assert read_position_file(node.data_dir / POSITION_FILE).position.sequence > 0, "a power cut would leave no batch"
+    assert id_of_a_killed_start() == first
+    shutil.rmtree(node.data_dir / "engine")
+    assert id_of_a_killed_start() != first

@@ -290,6 +290,7 @@ def test_a_new_node_replaces_a_founding_one(disk: Disk, damage: Callable[[Disk],
     identity = folder.identity()
     assert identity is not None
     assert (identity.node_id != NODE_ID, identity.cluster_id) == (True, "")
+    engine.write(WriteBatch({LAST: b""}))  # as every start does
     engine.close()
     folder.close()
     disk.start_and_stop(member_of(CLUSTER))
@@ -420,6 +421,17 @@ def test_a_node_without_a_cluster_gets_a_new_id_with_a_new_engine(tmp_path: Path
     is_kept = damage is None
     assert (folder.identity().node_id == NODE_ID, bool(engine.scan(b"", b"\xff", limit=9))) == (is_kept, is_kept)
     assert load_rebuilt_engine(engine) is None
+    end(folder, engine)
+
+
+def test_a_removed_engine_costs_the_id_even_if_no_batch_was_synced(tmp_path: Path) -> None:
+    """Up to release 0.9.0, a node that waited for the other founders synced nothing."""
+    disk = Disk(tmp_path / "node", "sqlite", seeds=[])
+    disk.start_and_stop(lambda folder, engine: engine.write(WriteBatch({b"\x01x": add_checksum(b"")})))
+    disk.start_and_stop(lambda folder, _: check_node_id(folder, NODE_ID))
+    shutil.rmtree(disk.engine)
+    folder, engine = disk.open()
+    assert folder.identity().node_id != NODE_ID
     end(folder, engine)
 
 

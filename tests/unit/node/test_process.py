@@ -55,6 +55,15 @@ def test_the_folder_of_a_decommissioned_node_gets_a_new_node(tmp_path: Path) -> 
     folder.close()
 
 
+def test_an_identity_that_has_no_generation_yet_is_renewed(tmp_path: Path) -> None:
+    """The directory may be an image from the middle of a first start."""
+    folder = DataDirectory(tmp_path)
+    unused = folder.open_identity(name="a", cluster="ringhold", engine="sqlite")
+    started = start_generation(folder, NodeConfig(data_dir=tmp_path, name="a"), above_generation=0)
+    assert started.node_id != unused.node_id
+    folder.close()
+
+
 def test_a_node_of_its_own_creates_the_cluster_secret(tmp_path: Path) -> None:
     """In its data folder. Later starts use it, also if the node has got seeds in the meantime."""
     alone = NodeConfig(data_dir=tmp_path, http="127.0.0.1:2", seeds=("127.0.0.1:2",))
