@@ -28,7 +28,10 @@ IDENTITY_FILE = "identity.json"
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A node's identity. `node_id` never changes. `generation` counts the starts, and is durable before it is used."""
+    """A node's identity. Its `node_id` never changes once its cluster is `formed`.
+
+    `generation` counts the starts, and is durable before it is used.
+    """
 
     node_id: str
     name: str
@@ -195,10 +198,10 @@ class DataDirectory:
         return self._store(Identity(new_node_id(), name, cluster, engine, generation=0, former=stored.node_id))
 
     def renew_node_id(self, *, new_node_id: Callable[[], str] = random_node_id) -> Identity:
-        """Store the identity of a new node in place of one that lost its engine before its cluster was formed.
+        """Give a new id to a node that belongs to no formed cluster, and has no engine left of its earlier starts.
 
-        The lost engine may have voted, so its node id is not used again. That holds even if the identity names no
-        cluster: the directory may be an image from before the node joined. Durable on return.
+        It may have voted, so its id is not used again. That holds even if the identity names no cluster: the directory
+        may be an image from before the node joined. Durable on return.
         """
         stored = self.identity()
         assert stored is not None, "the folder is new"
