@@ -178,7 +178,9 @@ class LoopConnections:
         direct_pool = DirectPool(config=config, routing=routing, tls=tls)
         self._direct = DirectLinks(pool=direct_pool, config=config, watchdog=self._watchdog)
         finalize(self, self._direct.end_from_any_thread).atexit = False  # the loop would keep them open
-        self._pool = ChannelPool(tls=tls, connect=self._connect, reconnected_at=routing.reconnected_at)
+        self._pool = ChannelPool(
+            tls=tls, connect=self._connect, reconnected_at=routing.reconnected_at, use_proxy=config.use_proxy
+        )
         self._metadata: Metadata = ()
         self._converted_metadata = grpc.aio.Metadata()
         """The metadata in grpc.aio's form. It is cached, because gRPC would convert it for each call."""

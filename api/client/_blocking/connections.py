@@ -116,7 +116,10 @@ class BlockingConnections:
         """Sets all that a forked process can't share with its parent."""
         self._lock = self._locks_by_pid.setdefault(os.getpid(), threading.RLock())
         self._pool = ChannelPool(
-            tls=tls, connect=partial(connect, self._config), reconnected_at=self._routing.reconnected_at
+            tls=tls,
+            connect=partial(connect, self._config),
+            reconnected_at=self._routing.reconnected_at,
+            use_proxy=self._config.use_proxy,
         )
         self._direct = DirectPool(config=self._config, routing=self._routing, tls=tls)
         self._watches = WatchMultiplexer()

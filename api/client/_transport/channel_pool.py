@@ -29,11 +29,13 @@ class ChannelPool(Generic[Opened]):
         tls: ClientTls | None,
         connect: Callable[[str, ChannelTls | None, str], Opened],
         reconnected_at: Mapping[str, float],
+        use_proxy: bool = False,
     ) -> None:
         self.tls = tls
         self.opened: dict[str, Opened] = {}
         self._connect = connect
         self._reconnected_at = reconnected_at
+        self._use_proxy = use_proxy
         self._opened_for: dict[str, float] = {}  # the value of `reconnected_at` when a channel was opened
         self._first_failed_at: dict[str, float] = {}
 
@@ -84,7 +86,9 @@ class ChannelPool(Generic[Opened]):
             now = now_s()
             if now - self._first_failed_at.setdefault(address, now) >= RECONNECT_S_MAX:
                 self.opened.pop(address, None)
-        return explain_failure(in_plain_words(failure, address), self.tls)
+        if not self._use_proxy:  # otherwise the proxy may have failed, and only gRPC's text says where
+            failure = in_plain_words(failure, address)
+        return explain_failure(failure, self.tls)
 
 
 def is_name(address: str) -> bool:

@@ -79,6 +79,19 @@ def test_a_client_can_use_a_proxy(proxy: socket.socket) -> None:
         assert connection.recv(1024).startswith(b"CONNECT node.invalid:50051 ")
 
 
+@pytest.mark.long
+async def test_a_proxy_that_is_down_is_not_taken_for_the_node(proxy: socket.socket) -> None:
+    """The error names the address that has refused the connection."""
+    refusing = f"127.0.0.1:{proxy.getsockname()[1]}"
+    proxy.close()
+    config = ClientConfig(use_proxy=True)
+    with Client(["node.invalid:50051"], config=config) as client, pytest.raises(RingholdError, match=refusing):
+        client.get("k", timeout=1.5)
+    async with AsyncClient(["node.invalid:50051"], config=config) as client_of_loop:
+        with pytest.raises(RingholdError, match=refusing):
+            await client_of_loop.get("k", timeout=1.5)
+
+
 @dataclass
 class Ends:
     """How both ends of an open call noticed that the connection is dead."""
