@@ -13,9 +13,9 @@ import os
 import socket
 import ssl
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..._internal.host.system import WAIT_S_MAX
 from ..._internal.wire.addresses import parse_address, split_ip
@@ -25,8 +25,10 @@ from .._core.config import ClientConfig
 from .._core.routing import ProbeReport
 from .channels import now_s
 from .direct_socket import READ_BYTES
-from .proxies import Tunnel, open_tunnel, tunnel_to
 from .tls import ClientTls, make_context
+
+if TYPE_CHECKING:
+    from .proxies import Tunnel
 
 
 class SocketProber:
@@ -38,6 +40,11 @@ class SocketProber:
         self._context: ssl.SSLContext | None = None
         self._is_closed = False
         self._running: dict[socket.socket, int] = {}  # the sockets of the probes, and the ID of their process
+        self._tunnel_to: Callable[[str, int], Tunnel | None] | None = None
+        if self._config.use_proxy:
+            from .proxies import tunnel_to  # a client without a proxy starts faster
+
+            self._tunnel_to = tunnel_to
 
     def start(self, address: str, report: ProbeReport) -> bool:
         if self._is_closed or sys.is_finalizing():
@@ -69,14 +76,14 @@ class SocketProber:
         named, ip = split_ip(address)
         try:
             host, port = parse_address(named)
-            tunnel = tunnel_to(host, port) if self._config.use_proxy else None
+            tunnel = self._tunnel_to(host, port) if self._tunnel_to else None
             first_hop = (tunnel.host, tunnel.port) if tunnel else (ip or host, port)
             targets = socket.getaddrinfo(*first_hop, type=socket.SOCK_STREAM)
         except (OSError, ValueError):  # the name is unknown, or an address is malformed
             return False
         return any(self._answers_at(family, target, host, tunnel) for family, _, _, _, target in targets)
 
-    def _answers_at(self, family: socket.AddressFamily, target: Any, host: str, tunnel: Tunnel | None) -> bool:
+    def _answers_at(self, family: socket.AddressFamily, target: Any, host: str, tunnel: "Tunnel | None") -> bool:
         try:
             # Early releases of Python 3.11 leak a socket that is reset before its wrap, so nothing slow lies between.
             context = self._tls_context()
@@ -92,12 +99,12 @@ class SocketProber:
         except OSError:
             return False
 
-    def _connect(self, plain: socket.socket, target: Any, tunnel: Tunnel | None) -> bool:
+    def _connect(self, plain: socket.socket, target: Any, tunnel: "Tunnel | None") -> bool:
         timeout_s = max(self._config.connect_timeout_s, self._config.attempt_timeout_s)
         plain.settimeout(min(timeout_s, WAIT_S_MAX))
         with self._interruptible(plain):
             plain.connect(target)
-            return tunnel is None or open_tunnel(plain, tunnel)
+            return tunnel is None or tunnel.open(plain)
 
     def _exchange_prefaces(self, plain: socket.socket, host: str, context: ssl.SSLContext | None) -> bool:
         probe = context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False) if context else plain

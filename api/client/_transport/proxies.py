@@ -34,6 +34,18 @@ class Tunnel(NamedTuple):
     port: int
     request: bytes
 
+    def open(self, connection: socket.socket) -> bool:
+        """Sends the request to the proxy, and returns whether it has agreed. Raises OSError."""
+        connection.sendall(self.request)
+        response = b""
+        while not response.endswith((b"\r\n\r\n", b"\n\n")):
+            byte = connection.recv(1)  # what follows the response is the node's
+            if not byte or len(response) == RESPONSE_BYTES_MAX:
+                return False
+            response += byte
+        status = response.partition(b" ")[2]
+        return status.startswith(b"2")
+
 
 def tunnel_to(host: str, port: int) -> Tunnel | None:
     """The way to a node, or None if gRPC connects to it directly. Raises ValueError if the proxy's URL is malformed."""
@@ -47,19 +59,6 @@ def tunnel_to(host: str, port: int) -> Tunnel | None:
     request = "\r\n".join([*lines, "", ""])
     proxy = urlsplit(f"//{url['address']}")
     return Tunnel(proxy.hostname or "", proxy.port or DEFAULT_PORT, request.encode())
-
-
-def open_tunnel(connection: socket.socket, tunnel: Tunnel) -> bool:
-    """Sends the request to the proxy, and returns whether it has agreed. Raises OSError."""
-    connection.sendall(tunnel.request)
-    response = b""
-    while not response.endswith((b"\r\n\r\n", b"\n\n")):
-        byte = connection.recv(1)  # what follows the response is the node's
-        if not byte or len(response) == RESPONSE_BYTES_MAX:
-            return False
-        response += byte
-    status = response.partition(b" ")[2]
-    return status.startswith(b"2")
 
 
 def _first_variable(names: tuple[str, ...]) -> str:
