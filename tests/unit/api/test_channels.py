@@ -80,16 +80,19 @@ def test_a_client_can_use_a_proxy(proxy: socket.socket) -> None:
 
 
 @pytest.mark.long
-async def test_a_proxy_that_is_down_is_not_taken_for_the_node(proxy: socket.socket) -> None:
+@pytest.mark.usefixtures("proxy")
+async def test_a_proxy_that_is_down_is_not_taken_for_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """The error names the address that has refused the connection."""
-    refusing = f"127.0.0.1:{proxy.getsockname()[1]}"
-    proxy.close()
     config = ClientConfig(use_proxy=True)
-    with Client(["node.invalid:50051"], config=config) as client, pytest.raises(RingholdError, match=refusing):
-        client.get("k", timeout=1.5)
-    async with AsyncClient(["node.invalid:50051"], config=config) as client_of_loop:
-        with pytest.raises(RingholdError, match=refusing):
-            await client_of_loop.get("k", timeout=1.5)
+    with socket.socket() as not_listening:
+        not_listening.bind(("127.0.0.1", 0))
+        refusing = f"127.0.0.1:{not_listening.getsockname()[1]}"
+        monkeypatch.setenv("grpc_proxy", f"http://{refusing}")
+        with Client(["node.invalid:50051"], config=config) as client, pytest.raises(RingholdError, match=refusing):
+            client.get("k", timeout=1.5)
+        async with AsyncClient(["node.invalid:50051"], config=config) as client_of_loop:
+            with pytest.raises(RingholdError, match=refusing):
+                await client_of_loop.get("k", timeout=1.5)
 
 
 @dataclass
