@@ -400,7 +400,7 @@ class Scrubber:
         for check, record in self._local_checks(checking, scrub_pass, group, rows_max):
             with closing(check), self._comparing(scrub_pass, group if record is not None else None) as compared:
                 checking.observe_records = None if compared is None else compared.add
-                while (step := checking.next_step(check)) is not None and self._has_rows_of(group, record):
+                while self._has_rows_of(group, record) and (step := checking.next_step(check)) is not None:
                     for finding in step.findings:
                         if self._has_rows_of(group, record):
                             self._handle_finding(scrub_pass, group, finding)

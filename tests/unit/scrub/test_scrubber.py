@@ -567,6 +567,27 @@ async def test_rows_that_a_snapshot_replaces_are_not_reported() -> None:
         assert (last.is_done, last.unreported_damage) == (True, [])
 
 
+@pytest.mark.long
+@virtual_time
+async def test_no_record_is_checked_after_its_replica_has_given_up_its_rows(monkeypatch) -> None:
+    """A snapshot may already have replaced some of them, and the catalog."""
+    async with groups_cluster(GROUP) as nodes:
+        await fill(nodes["n1"].replication, 60)
+        await eventually(nodes.is_settled)
+        engine, replication = nodes["n2"].engine, nodes["n2"].replication
+        was_healthy, check_records = [], group_checks.check_records
+
+        def check_and_give_up(*arguments):
+            was_healthy.append(replication.replica_set.is_healthy(GROUP))
+            asyncio.get_running_loop().call_soon(replication.replica_set.begin_install, GROUP)
+            return check_records(*arguments)
+
+        monkeypatch.setattr(group_checks, "check_records", check_and_give_up)
+        async for _ in scrubber(engine, replication).scrub(20_000):
+            pass
+        assert was_healthy == [True]
+
+
 async def reports_of(scrubs: AsyncGenerator[ScrubProgress, None]) -> list[ScrubProgress]:
     return [report async for report in scrubs]
 
