@@ -1,5 +1,8 @@
 """Runs seeds and prints a report: `python -m simulation --seeds 300 --first 0`, from the folder tests/.
 
+With `--minutes`, it runs new seeds until the time is over. A seed that fails or raises does not end the run, and the
+report ends with a line and a replay command for each.
+
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
 the slowest calls under each fault of one node's links. `python -m simulation transaction-crashes` crashes each party of
@@ -7,8 +10,10 @@ a transaction at every step. `python -m simulation large` forms a cluster of 100
 """
 
 import argparse
+import random
 import sys
 import time
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -22,9 +27,11 @@ from .workloads.move_crashes import crashes, run_crash, variants, violations_of
 from .workloads.swarm import FEATURES, LIMITS, Draw
 from .workloads.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
 from .world.link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
-from .world.workers import WorkerPool, processes_for, run_with_bug
+from .world.workers import WorkerPool, processes_for, run_seed
 
 LINK_SEEDS = 10
+NEW_SEEDS = range(10**6, 10**12)
+"""So many that a run which begins at a random one repeats no earlier run."""
 
 
 def main() -> int:
@@ -32,7 +39,8 @@ def main() -> int:
     parser.add_argument("what", nargs="?", choices=list(RUNS), default="seeds")
     parser.add_argument("names", nargs="*", metavar="bug", help="planted bugs (default: all that are usually detected)")
     parser.add_argument("--seeds", type=int, help=f"how many (default: {SEEDS_TO_MEET_ALL}; bugs: {BUG_SEEDS_MAX})")
-    parser.add_argument("--first", type=int, default=0, help="the first seed (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, help="seeds: start no further seed after this time")
+    parser.add_argument("--first", type=int, help="the first seed (default: 0; with --minutes, a random one)")
     parser.add_argument("--features", type=names_in, help=f"instead of those drawn; some of {','.join(FEATURES)}")
     parser.add_argument("--limits", type=names_in, help=f"those that shrink, likewise; some of {','.join(LIMITS)}")
     parser.add_argument("--faults-s", type=float, help="how long the faults last, likewise; 0 for none")
@@ -41,6 +49,10 @@ def main() -> int:
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
+    if arguments.minutes is not None and (arguments.what != "seeds" or not arguments.minutes > 0):
+        parser.error("--minutes must be positive, and applies only to seeds")
+    if arguments.first is None:
+        arguments.first = random.choice(NEW_SEEDS) if arguments.minutes else 0
     if unknown := set(arguments.names) - set(ALL_BUGS):
         parser.error(f"unknown planted bug: {', '.join(sorted(unknown))}; known are {', '.join(ALL_BUGS)}")
     try:
@@ -77,20 +89,31 @@ def run_bugs(arguments: argparse.Namespace) -> int:
 def run_seeds(arguments: argparse.Namespace) -> int:
     """Print a line for each seed, and the report. Returns 1 if there is a violation or a rare path was never met."""
     report = Report()
-    count = arguments.seeds or SEEDS_TO_MEET_ALL
+    count = arguments.seeds or (len(NEW_SEEDS) if arguments.minutes else SEEDS_TO_MEET_ALL)
     seeds = range(arguments.first, arguments.first + count)
-    run = partial(run_with_bug, keep_trace=arguments.trace, drawing=partial(Draw.of, **choices_in(arguments)))
+    run = partial(run_seed, keep_trace=arguments.trace, drawing=partial(Draw.of, **choices_in(arguments)))
     with WorkerPool(arguments.processes or processes_for(count)) as pool:
-        for result in pool.map(run, seeds):
+        for result in pool.map(run, within(arguments.minutes, seeds) if arguments.minutes else seeds):
             report.add(result)
             if arguments.trace:
                 print(*result.trace, sep="\n")
-            print(f"seed {result.seed}: trace {result.digest}, {len(result.violations)} violations", flush=True)
-    print(*report.lines(), sep="\n")
-    missed = report.never_met() if count >= SEEDS_TO_MEET_ALL and not choices_in(arguments) else []
+            print(result.headline(), flush=True)
+    # New seeds can miss a path by chance, and their failure must mean a bug.
+    must_meet_all = count >= SEEDS_TO_MEET_ALL and not arguments.minutes and not choices_in(arguments)
+    missed = report.never_met() if must_meet_all else []
     if missed:
         print(f"never met: {', '.join(missed)} (of {len(RARE_PATHS)} rare paths and {len(FAULTS)} faults)")
+    print(*report.lines(), sep="\n")
     return 1 if missed or report.failed else 0
+
+
+def within(minutes: float, seeds: range) -> Iterator[int]:
+    """The first of the seeds, and further ones until the time is over."""
+    deadline = time.monotonic() + 60 * minutes
+    for seed in seeds:
+        yield seed
+        if time.monotonic() >= deadline:
+            return
 
 
 def run_crashes(arguments: argparse.Namespace) -> int:

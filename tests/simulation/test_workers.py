@@ -1,7 +1,7 @@
 """Seeds give the same results in worker processes."""
 
 import pytest
-from simulation.world.workers import WorkerPool, processes_for, run_with_bug
+from simulation.world.workers import WorkerPool, processes_for, run_seed
 
 SEEDS = (23, 1, 19)
 """They draw few features, so their runs are short."""
@@ -13,7 +13,7 @@ def test_worker_processes_change_no_result() -> None:
     with WorkerPool(2) as pool:
         results = list(pool.run_seeds(SEEDS))
     assert [result.seed for result in results] == list(SEEDS)
-    assert results[0].digest == run_with_bug(SEEDS[0]).digest
+    assert results[0].digest == run_seed(SEEDS[0]).digest
     assert not any(result.trace for result in results)
 
 

@@ -40,4 +40,7 @@ class Report:
             yield f"  {kind:40} {number:9,}  first in seed {first}"
         for result in self.failed:
             yield result.describe()
-        yield f"{len(self.failed)} seeds failed"
+        yield f"{len(self.failed)} of {len(self.results)} seeds failed"
+        for result in self.failed:
+            yield result.headline()
+            yield f"  cd tests && {result.replay_command}"

@@ -168,7 +168,7 @@ def run_mixed(
     is_upgrade = draw.has("first_level")
     result = run_upgrade(draw.seed) if is_upgrade else _run_activities(draw, script, stops_at_violation, founders)
     result.counts.update(f"drawn: {name}" for name in sorted(draw.features | draw.limits))
-    return replace(result, command=f"python -m simulation {draw.arguments()}")
+    return replace(result, command=draw.command())
 
 
 def _run_activities(draw: Draw, script: MixedScript, stops_at_violation: bool, founders: int) -> RunResult:

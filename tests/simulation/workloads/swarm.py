@@ -388,6 +388,9 @@ class Draw:
         limits = ",".join(name for name in LIMITS if name in self.limits)
         return f"--features={features} --limits={limits} --faults-s={self.faults_s:g}"
 
+    def command(self) -> str:
+        return f"python -m simulation {self.arguments()}"
+
     def settings(self) -> dict[str, int]:
         """The fields of `Limits` that shrink."""
         return {field: value for name in sorted(self.limits) for field, value in LIMITS[name].settings.items()}

@@ -2,8 +2,9 @@
 
 import multiprocessing
 import os
+import traceback
 import warnings
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future, ProcessPoolExecutor
 from dataclasses import replace
@@ -31,15 +32,32 @@ SEEDS_FOR_ANOTHER_PROCESS_MIN = 3
 """For fewer seeds, starting another process takes longer than it saves."""
 
 
-def run_with_bug(seed: int, bug: str | None = None, keep_trace: bool = False, drawing: Drawing = Draw.of) -> RunResult:
-    """Run a seed. A planted bug has its own search, which ends at the first violation. The trace is usually dropped."""
-    if bug is None:
-        result = run_mixed(drawing(seed))
-    else:
-        search = search_for(ALL_BUGS[bug])
-        with ALL_BUGS[bug]():
-            result = run_mixed(search.drawing(seed), search.script, stops_at_violation=True)
+def run_seed(seed: int, keep_trace: bool = False, drawing: Drawing = Draw.of) -> RunResult:
+    """Run a seed. An exception counts as its violation, so that later seeds still run. The trace is usually dropped."""
+    draw = drawing(seed)
+    try:
+        result = run_mixed(draw)
+    except Exception as error:
+        return RunResult(
+            seed=seed,
+            seconds=0.0,
+            operations=0,
+            counts=Counter(),
+            digest="none",
+            violations=[f"the run raised {type(error).__name__}: {error}"],
+            trace=[],
+            tail=traceback.format_exc(),
+            command=draw.command(),
+        )
     return result if keep_trace else replace(result, trace=[])
+
+
+def run_with_bug(seed: int, bug: str) -> RunResult:
+    """Run a seed of a planted bug's own search, up to the first violation. An exception is no detection."""
+    search = search_for(ALL_BUGS[bug])
+    with ALL_BUGS[bug]():
+        result = run_mixed(search.drawing(seed), search.script, stops_at_violation=True)
+    return replace(result, trace=[])
 
 
 def processes_for(seeds: int) -> int:
@@ -75,7 +93,7 @@ class WorkerPool:
 
     def run_seeds(self, seeds: Iterable[int], *, bug: str | None = None) -> Generator[RunResult, None, None]:
         """The results in the order of the seeds, as soon as they are available."""
-        return self.map(partial(run_with_bug, bug=bug), seeds)
+        return self.map(run_seed if bug is None else partial(run_with_bug, bug=bug), seeds)
 
     def map(self, run: Callable[[Item], Outcome], items: Iterable[Item]) -> Generator[Outcome, None, None]:
         """`run(item)` for each item, in order. `run` must be importable by other processes."""
