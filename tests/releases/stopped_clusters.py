@@ -27,6 +27,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 
 from ringhold import Client
@@ -48,6 +49,7 @@ FIXTURE_NAMES = {
     RELEASE_0_7: "release-0.7",
     RELEASE_0_8: "format-8",
     RELEASE_0_9: "format-9",
+    RELEASE_0_10: "release-0.10",
 }
 """Only the first release with a storage format is named after it."""
 

@@ -3,7 +3,7 @@
 import pytest
 from support.backups import assert_same_records, fill, index_contents
 from support.nodes import node_processes, run_ringhold, running_nodes
-from support.releases import RELEASE_0_4, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_4, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
 from support.standby_pair import KEY, moment
 
 from ringhold import Client
@@ -58,10 +58,12 @@ def assert_has(client, contents, *, with_versions):
 @pytest.mark.parametrize(
     "release",
     [
-        *(pytest.param(each, marks=pytest.mark.exhaustive) for each in (RELEASE_0_4, RELEASE_0_7, RELEASE_0_8)),
-        RELEASE_0_9,
+        pytest.param(RELEASE_0_4, marks=pytest.mark.exhaustive, id="0.4.0"),
+        pytest.param(RELEASE_0_7, marks=pytest.mark.exhaustive, id="0.7.0"),
+        pytest.param(RELEASE_0_8, marks=pytest.mark.exhaustive, id="0.8.0"),
+        pytest.param(RELEASE_0_9, marks=pytest.mark.exhaustive, id="0.9.0"),
+        pytest.param(RELEASE_0_10, id="0.10.0"),
     ],
-    ids=["0.4.0", "0.7.0", "0.8.0", "0.9.0"],
 )
 def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(release, tmp_path):
     """A new cluster of the release restores the increment that this version adds before `cluster upgrade`."""

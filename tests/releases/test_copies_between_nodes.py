@@ -11,7 +11,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_8, RELEASE_0_10
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -76,8 +76,8 @@ def check_copy(source, target, records):
 @pytest.mark.parametrize(
     "releases",
     [
-        pytest.param((RELEASE_0_9, None), id="from"),
-        pytest.param((None, RELEASE_0_9), id="to", marks=pytest.mark.exhaustive),
+        pytest.param((RELEASE_0_10, None), id="from"),
+        pytest.param((None, RELEASE_0_10), id="to", marks=pytest.mark.exhaustive),
         pytest.param((RELEASE_0_8, None), id="from-format-8", marks=pytest.mark.exhaustive),
         pytest.param((None, RELEASE_0_8), id="to-format-8", marks=pytest.mark.exhaustive),
         pytest.param((RELEASE_0_3, None), id="from-format-4", marks=pytest.mark.exhaustive),

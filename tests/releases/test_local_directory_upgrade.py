@@ -9,7 +9,7 @@ from releases.local_directory import TTL_S, fixture_path
 from releases.stopped_clusters import unpack
 from releases.upgraded_folders import topology_of
 from support.nodes import run_ringhold
-from support.releases import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
 
 from ringhold import Client
 from ringhold.ring.topology import FEATURE_LEVEL
@@ -39,7 +39,8 @@ def test_a_directory_of_0_5_opens_with_all_data_at_the_current_feature_level(tmp
         pytest.param(RELEASE_0_6, 6, marks=pytest.mark.exhaustive, id="0.6.0"),
         pytest.param(RELEASE_0_7, 6, marks=pytest.mark.exhaustive, id="0.7.0"),
         pytest.param(RELEASE_0_8, 7, marks=pytest.mark.exhaustive, id="0.8.0"),
-        pytest.param(RELEASE_0_9, 8, id="0.9.0"),
+        pytest.param(RELEASE_0_9, 8, marks=pytest.mark.exhaustive, id="0.9.0"),
+        pytest.param(RELEASE_0_10, 8, id="0.10.0"),
     ],
 )
 def test_a_later_directory_opens_with_all_data_before_and_after_its_level_is_raised(release, level, tmp_path):

@@ -23,6 +23,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 from surface import facts, outputs
 from surface.__main__ import described_by
@@ -43,6 +44,7 @@ LEVEL_OF = {
     RELEASE_0_7: 6,
     RELEASE_0_8: 7,
     RELEASE_0_9: 8,
+    RELEASE_0_10: 8,
 }
 LATER_COMMANDS = (
     "set document '{\"n\": 1}'",
@@ -58,7 +60,7 @@ LATER_COMMANDS = (
 )
 """The commands of feature level 2, which `outputs.COMMANDS` lacks."""
 
-IN_CI = {RELEASE_0_1_FORMAT_1, RELEASE_0_9}
+IN_CI = {RELEASE_0_1_FORMAT_1, RELEASE_0_10}
 """CI has time for the oldest release and the previous one. `make release` tests all of them."""
 
 each_release = pytest.mark.parametrize(

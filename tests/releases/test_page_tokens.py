@@ -7,7 +7,7 @@ from itertools import cycle
 import grpc
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
 
 from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
@@ -94,7 +94,9 @@ def upgrade(node):
 
 
 @pytest.mark.parametrize(
-    "release", [RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9], ids=["0.3.0", "0.7.0", "0.8.0", "0.9.0"]
+    "release",
+    [RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10],
+    ids=["0.3.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
 )
 def test_tokens_pass_between_the_releases(release, tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])

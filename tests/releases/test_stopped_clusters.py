@@ -30,6 +30,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 
 from ringhold import DuplicateValue, RequestOutcome, RingholdError
@@ -108,8 +109,10 @@ def test_format_2_is_served(source, engine, tmp_path):
         stored(RELEASE_0_7, 6, "sqlite", pytest.mark.long),
         stored(RELEASE_0_8, 7, "rocksdb", pytest.mark.long),
         stored(RELEASE_0_8, 7, "sqlite", pytest.mark.exhaustive),
-        stored(RELEASE_0_9, 8, "rocksdb"),
-        stored(RELEASE_0_9, 8, "sqlite", pytest.mark.long),
+        stored(RELEASE_0_9, 8, "rocksdb", pytest.mark.exhaustive),
+        stored(RELEASE_0_9, 8, "sqlite", pytest.mark.exhaustive),
+        stored(RELEASE_0_10, 8, "rocksdb"),
+        stored(RELEASE_0_10, 8, "sqlite", pytest.mark.long),
     ],
 )
 def test_later_formats_are_served_before_and_after_the_level_is_raised(release, stored_level, source, engine, tmp_path):
@@ -122,7 +125,7 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(release, 
         for level in sorted({stored_level, FEATURE_LEVEL}):
             assert client.admin.status().feature_level == level
             # Log time stood still in the fixture, so no outcome has expired.
-            if release in (RELEASE_0_7, RELEASE_0_8, RELEASE_0_9):
+            if release in (RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10):
                 repeated = increment_with_ids(client, nodes[0].grpc, cluster.notes["tokens"]["root"])
                 assert repeated == cluster.notes["numbers"] == [1] * 16
             cluster.assert_is_served(nodes)

@@ -4,7 +4,7 @@ import signal
 
 import pytest
 from support.nodes import FEW_PARTITIONS, node_processes, run_ringhold, running_nodes, wait_until
-from support.releases import RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
 
 from ringhold import Client
 
@@ -13,8 +13,8 @@ pytestmark = pytest.mark.exhaustive
 
 @pytest.mark.parametrize(
     "release",
-    [RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9],
-    ids=["0.1.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"],
+    [RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10],
+    ids=["0.1.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
 )
 def test_earlier_nodes_count_while_they_run(tmp_path, release):
     """The node stops at once beside two of them, and waits while one is stopped."""

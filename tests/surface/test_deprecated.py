@@ -25,6 +25,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 
 import ringhold
@@ -173,6 +174,7 @@ VALUES = """
             "Resolution(Fate.APPLIED, (MutationResult(3, True),))",
         ),
         (RELEASE_0_1, 'AccessChange(3, ("a",)), Tls("ca.pem"), Role("r"), Increment("k", 2), Between(1, 2)', None),
+        (RELEASE_0_10, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
         (RELEASE_0_9, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
         (RELEASE_0_8, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
         (RELEASE_0_7, 'AccessChange(3, ("a",)), Role("r"), Index("by_n", "n"), Patch("k", {"n": 1})', None),
@@ -215,8 +217,12 @@ CONTINUOUS_BACKUP = """
 @pytest.mark.long
 @pytest.mark.parametrize(
     ("release", "values"),
-    [(RELEASE_0_2, OPTIONS), (RELEASE_0_3, CONTINUOUS_BACKUP), (RELEASE_0_9, OPTIONS + CONTINUOUS_BACKUP)],
-    ids=["0.2.0", "0.3.0", "0.9.0"],
+    [
+        pytest.param(RELEASE_0_2, OPTIONS, id="0.2.0"),
+        pytest.param(RELEASE_0_3, CONTINUOUS_BACKUP, id="0.3.0"),
+        pytest.param(RELEASE_0_9, OPTIONS + CONTINUOUS_BACKUP, id="0.9.0"),
+        pytest.param(RELEASE_0_10, OPTIONS + CONTINUOUS_BACKUP, id="0.10.0"),
+    ],
 )
 def test_pickles_of_imports_and_backups_load(release, values):
     """A queued task may have them as its arguments or its result."""

@@ -22,6 +22,7 @@ from support.releases import (
     RELEASE_0_7,
     RELEASE_0_8,
     RELEASE_0_9,
+    RELEASE_0_10,
 )
 from support.serve_settings import node_config
 
@@ -266,6 +267,7 @@ def test_following_needs_the_schedule() -> None:
         (RELEASE_0_7, ["terminationGracePeriodSeconds=86400"]),
         (RELEASE_0_8, ["terminationGracePeriodSeconds=86400"]),
         (RELEASE_0_9, ["terminationGracePeriodSeconds=86400"]),
+        (RELEASE_0_10, ["terminationGracePeriodSeconds=86400"]),
     ],
 )
 def test_the_values_of_earlier_releases_suffice(tmp_path, values, release, lacked) -> None:

@@ -4,7 +4,7 @@ import pytest
 from external.kubernetes.images import build_image, check_out
 from external.kubernetes.manual import upgrade_runbook
 from external.kubernetes.places import REPOSITORY
-from support.releases import RELEASE_0_2, RELEASE_0_8, RELEASE_0_9
+from support.releases import RELEASE_0_2, RELEASE_0_8, RELEASE_0_10
 
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -30,8 +30,8 @@ def check_upgrade(store, image):
 
 
 def test_upgrade_from_the_last_release(new_namespace, image):
-    store = install(new_namespace("last-release"), RELEASE_0_9)
-    assert store.versions_and_level() == ({"0.9.0"}, 8)
+    store = install(new_namespace("last-release"), RELEASE_0_10)
+    assert store.versions_and_level() == ({"0.10.0"}, 8)
     check_upgrade(store, image)
 
 

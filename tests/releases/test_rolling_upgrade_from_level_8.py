@@ -1,4 +1,4 @@
-"""The rolling upgrade from 0.9.0, while all clients keep their request IDs and repeat applied writes (P3, P14)."""
+"""The rolling upgrades from 0.9.0 and 0.10.0, while all clients repeat applied writes with their IDs (P3, P14)."""
 
 import pytest
 from releases.losing_gateways import losing_gateways
@@ -16,36 +16,42 @@ from releases.retried_writes import (
 )
 from releases.rolling_upgrades import replace_nodes
 from support.changing_cluster import changing_cluster
-from support.releases import RELEASE_0_9
+from support.releases import RELEASE_0_9, RELEASE_0_10
 
 from ringhold import __version__
 
 pytestmark = pytest.mark.long
 
-PYTHON_CLIENTS = {"0.9.0": RELEASE_0_9, __version__: None}
+RELEASES = {"0.9.0": RELEASE_0_9, "0.10.0": RELEASE_0_10}
 LEVEL = 8
+
+each_version = pytest.mark.parametrize("version", [pytest.param("0.9.0", marks=pytest.mark.exhaustive), "0.10.0"])
 
 
 def upgrade_with_a_rollback(cluster):
-    return replace_nodes(cluster, RELEASE_0_9)
+    return replace_nodes(cluster, cluster.nodes[0].release)
 
 
 @pytest.mark.timeout(290)
+@each_version
 @pytest.mark.parametrize(
     ("restarts", "nodes_back"),
     [(upgrade_each_node, 0), pytest.param(upgrade_with_a_rollback, 3, marks=pytest.mark.exhaustive)],
 )
-def test_no_write_is_lost_or_applied_twice(restarts, nodes_back, tmp_path):
+def test_no_write_is_lost_or_applied_twice(version, restarts, nodes_back, tmp_path):
     """No call fails either, and `cluster upgrade` keeps the feature level, so all nodes can go back after it."""
+    release = RELEASES[version]
+    # The gateways tell clients apart by version, so the earlier one joins only once this one has a version of its own.
+    clients = {version: release, __version__: None}
     with (
-        changing_cluster(tmp_path, 3, "--partitions", "4", release=RELEASE_0_9, pace=0.33) as cluster,
+        changing_cluster(tmp_path, 3, "--partitions", "4", release=release, pace=0.33) as cluster,
         losing_gateways(cluster.nodes) as gateways,
     ):
         assert feature_level(cluster) == LEVEL
         assert increment_each(cluster.nodes[0], b"at an old node") == {1}
         with (
-            python_clients(PYTHON_CLIENTS, gateways, tmp_path) as check_python_clients,
-            retrying_clients(gateways, PYTHON_CLIENTS, check_python_clients) as wait_for_repeats,
+            python_clients(clients, gateways, tmp_path) as check_python_clients,
+            retrying_clients(gateways, clients, check_python_clients) as wait_for_repeats,
         ):
             wait_for_repeats()
             stored = 1
@@ -54,14 +60,15 @@ def test_no_write_is_lost_or_applied_twice(restarts, nodes_back, tmp_path):
                 assert counters(cluster.nodes[0]) == {stored}
                 check_early_ids(cluster.nodes)
                 stored = 2
-            finish_the_upgrade(cluster, gateways, PYTHON_CLIENTS, wait_for_repeats)
+            finish_the_upgrade(cluster, gateways, clients, wait_for_repeats)
             for node in cluster.nodes[:nodes_back]:
-                node.release = RELEASE_0_9
+                node.release = release
                 cluster.restart(node)
                 wait_for_repeats()
         assert feature_level(cluster) == LEVEL
         check_after_the_upgrade(cluster, gateways)
 
 
-def test_a_node_can_go_back(tmp_path):
-    check_that_a_node_can_go_back(RELEASE_0_9, tmp_path)
+@each_version
+def test_a_node_can_go_back(version, tmp_path):
+    check_that_a_node_can_go_back(RELEASES[version], tmp_path)
