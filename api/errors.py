@@ -6,6 +6,7 @@ See docs/reference/errors.md.
 
 from collections.abc import Mapping, Sequence
 from enum import IntEnum, StrEnum
+from types import MappingProxyType
 from typing import Any, ClassVar
 
 from ._internal import deprecated
@@ -138,7 +139,7 @@ class Reason(StrEnum):
     PARTLY_PATCHED = "PARTLY_PATCHED"
     """`patch_matches` has stopped early, or could not patch some records; resume it, or patch them by key."""
     BATCH_FAILED = "BATCH_FAILED"
-    """Operations of a batch with `raise_on_error` failed, and the others were applied; see the error's `results`."""
+    """Part of `set_many` or of a batch with `raise_on_error` failed, and the rest was applied; see the `results`."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The request's patches exceed a partition's limit, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
@@ -434,12 +435,14 @@ class PartlyPatched(RingholdError):
 
 
 class BatchFailed(RingholdError):
-    """Operations of a batch with `raise_on_error=True` failed. The others were applied, and are not rolled back."""
+    """Part of `set_many`, or of a batch with `raise_on_error=True`, failed. The rest was applied, and stays so."""
 
     code = Code.FAILED_PRECONDITION
 
     results: Sequence[Any] = ()
     """The result or error of every operation, in the order of the batch."""
+    errors_by_key: Mapping[Any, RingholdError] = MappingProxyType({})
+    """The errors of `set_many`, by the keys as you passed them. Empty for `batch`, which has only `errors`."""
 
     @property
     def errors(self) -> dict[int, RingholdError]:
@@ -447,7 +450,7 @@ class BatchFailed(RingholdError):
         return {position: each for position, each in enumerate(self.results) if isinstance(each, RingholdError)}
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return *super().__reduce__(), {"results": self.results}
+        return *super().__reduce__(), {"results": self.results, "errors_by_key": dict(self.errors_by_key)}
 
 
 class Overloaded(RingholdError):

@@ -49,6 +49,7 @@ async def coins(wallets):
     [
         (lambda it: it.patch("ann", add=PAY), 930),
         (lambda it: it.set("ann", Wallet(930)), 930),
+        (lambda it: it.set_many({"ann": Wallet(930)}), 930),
         (lambda it: it.update("ann", lambda wallet: Wallet(wallet.coins - 70)), 930),
         (lambda it: it.delete("ann"), None),
         (lambda it: it.client.patch("w/ann", add=PAY, return_record=True), 930),

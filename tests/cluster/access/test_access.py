@@ -13,7 +13,20 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from support.fronts import NodeFront, channel_over, client_over
 from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_nodes, wait_until
 
-from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
+from ringhold import (
+    AccessDenied,
+    BatchFailed,
+    ChangeRefused,
+    Client,
+    DeleteUser,
+    Get,
+    Grant,
+    RevokeToken,
+    Right,
+    Role,
+    Set,
+    User,
+)
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
@@ -135,6 +148,19 @@ def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequen
         assert isinstance(write, AccessDenied)
         assert [match.key for match in client.find("city", "Paris", page_size=1)] == [b"a/1"]
         assert client.whoami().grants == (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))
+
+
+def test_set_many_names_the_keys_that_the_user_may_not_write(
+    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+) -> None:
+    """It needs no permission to read."""
+    with Client([nodes[1].grpc], token=root) as admin:
+        admin.admin.change_access(Role("loader", (Grant(Right.WRITE, b"loaded/"),)))
+        token = admin.admin.create_user("loader", roles=["loader"])
+        with client_over(front, nodes[1], token=token) as client, pytest.raises(BatchFailed) as raised:
+            client.set_many({"loaded/1": "x", "unloaded/1": "x"})
+        assert {key: type(each) for key, each in raised.value.errors_by_key.items()} == {"unloaded/1": AccessDenied}
+        assert [each and each.value for each in admin.get_many(["loaded/1", "unloaded/1"])] == [b"x", None]
 
 
 @pytest.mark.ci_variants("grpc")

@@ -36,6 +36,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "exists": {"key": "k"},
     "get_many": {"keys": ["k"]},
     "set": {"key": "k", "value": "v"},
+    "set_many": {"values": {"k": "v"}},
     "delete": {"key": "k"},
     "increment": {"key": "k"},
     "update": {"key": "k", "function": bytes.upper},
