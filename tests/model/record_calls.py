@@ -284,6 +284,28 @@ class Batch(Call):
 
 
 @dataclass(frozen=True, repr=False)
+class SetMany(Batch):
+    """A batch of plain Sets with one TTL, which raises if any of them fails."""
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        ttl = palette.ttl()
+        some = replace(palette, keys=palette.dice.few(palette.keys, 1, 3))
+        return cls(tuple(Set(some.key(), some.value(), ttl=ttl) for _ in range(palette.dice.choice((1, 3, 5, 12)))))
+
+    async def send(self, session: Session) -> Any:
+        sets: Any = self.operations
+        named: Any = {}
+        try:
+            results = await session.client.set_many(((each.key, each.value) for each in sets), ttl=sets[0].ttl)
+        except ringhold.BatchFailed as failure:
+            results, named = failure.results, failure.errors_by_key
+        failed = {each.key: its for each, its in zip(sets, results, strict=True) if isinstance(its, Exception)}
+        assert named == failed
+        return results
+
+
+@dataclass(frozen=True, repr=False)
 class GetMany(Call):
     keys: tuple[bytes, ...]
     consistent: bool = False

@@ -19,7 +19,7 @@ from .guarded_calls import Tally
 from .patch_calls import DeleteQuery, PatchFirst, PatchMatches
 from .planned_calls import PLANNED_CALLS
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
-from .record_calls import RECORD_CALLS, Batch, GetMany, Transact, bound
+from .record_calls import MUTATIONS, RECORD_CALLS, Batch, GetMany, SetMany, Transact, bound
 from .reference import EXPIRY_LATE_S, Within
 from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 
@@ -90,6 +90,11 @@ def draw_steps(world: World) -> list[Step]:
     own_dice = Dice(f"freezes {world.seed}")
     if own_dice.chance(FOLLOWED_CHANCE) and not world.has_slow_disks:
         steps = list(with_points_and_freezes(steps, replace(palette, dice=own_dice), call_s))
+    many_dice = Dice(f"set_many {world.seed}")
+    for _ in range(many_dice.choice((0, 2, 4))):
+        own = replace(palette, dice=many_dice)
+        rival = Start(own.one_of(MUTATIONS), round(many_dice.uniform(0, call_s), 4))
+        steps.insert(many_dice.randint(3, len(steps)), (Start(SetMany.draw(own)), rival)[: many_dice.randint(1, 2)])
     return [*steps, (Start(ReadWatches()),)]
 
 

@@ -103,6 +103,7 @@ FEATURES: Mapping[str, Feature] = {
     "retry_policy": Feature(0.7, needs=("plain_service",)),
     "request_ids": Feature(0.7, needs=("retry_policy",)),
     "batch_ids": Feature(0.5, needs=("batches",)),
+    "set_many": Feature(0.4, needs=("batches",)),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -112,6 +113,7 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 * `patches`, `ttls`: patch documents, including one record concurrently, let them expire, and touch them.
 * `batches`: write a key several times in a batch, which may span several commands.
 * `batch_ids`: send some batches as a stock gRPC client does, with an ID and no anchors, and repeat them at any node.
+* `set_many`: store documents with one TTL, some keys several times. The error must name exactly the failed keys.
 * `transactions`: compare, read and write documents in two branches, across up to four partitions.
 * `plain_indexes`, `unique_indexes`: create, retry and drop indexes, reuse their names, and compete for unique values.
 * `rebuilds`: rebuild indexes with the same or a different definition, and cancel some rebuilds.
