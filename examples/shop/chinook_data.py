@@ -9,7 +9,7 @@ from typing import Any
 
 from shop import Customer, Invoice, Shop, Track
 
-from ringhold import Collection, Set
+from ringhold import Collection
 
 Tables = dict[str, dict[int, dict[str, Any]]]
 
@@ -47,5 +47,4 @@ def load(shop: Shop, tables: Tables) -> None:
 
 def replace_all(collection: Collection[Any], objects: dict[int, Any]) -> None:
     collection.delete_range(prefix="")
-    writes = [Set(str(key), each) for key, each in objects.items()]
-    collection.batch(writes, raise_on_error=True)
+    collection.set_many(objects)
