@@ -60,6 +60,14 @@ class ReplicaLifecycle:
             for each in self._configurations()
         )
 
+    def can_serve_without(self, name: str) -> bool:
+        """Whether the group must elect a leader while this node is down.
+
+        It may have to wait if a replica is damaged, because that rejects candidates with shorter logs and can't lead.
+        """
+        has_damage = any(node.disk is not None and not node.disk.is_healthy for node in self._group.nodes.values())
+        return self.can_lose(name) and not has_damage
+
     def is_complete(self, replica: ReplicaDescriptor) -> bool:
         """Whether the node has this replica with a healthy disk. The node may be down."""
         disk = self._group.nodes[replica.node_id].disk
@@ -81,6 +89,8 @@ class ReplicaLifecycle:
     def replica_for(self, node: "Node", source: str, message: RaftMessage) -> Replica[int] | None:
         """The replica to which a message is addressed. A snapshot offer creates it; GONE is sent if it is lost."""
         replica_id = message.target_replica
+        if node.running_replica is not None and is_from_removed_member(node.running_replica, source, message):
+            return None
         if node.running_replica is not None and node.running_replica.replica_id == replica_id:
             return node.running_replica
         if message.kind not in LEADER_KINDS:
@@ -160,3 +170,9 @@ class ReplicaLifecycle:
         self._group.carry_out(node, replica.snapshot_installed(metadata, self._group.now(node)))
         self.installed += 1
         self._group.checker.check_snapshot(node.node_id, replica, snapshot)
+
+
+def is_from_removed_member(replica: Replica[int], source: str, message: RaftMessage) -> bool:
+    """Like replication/inbox.py, which drops such a message before the replica sees it."""
+    is_known = source == replica.leader or source in replica.configuration.replica_ids
+    return not is_known and not replica.configurations.may_have_member(source, message.source_replica)
