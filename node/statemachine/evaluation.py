@@ -46,6 +46,7 @@ from .operations import (
     SET_KEEPING_TTL,
     SET_WITH_TTL,
     TOUCH,
+    VALUE_PATCHING_KINDS,
     Acts,
     record_content,
     split_operation,
@@ -186,7 +187,7 @@ def written_content(kind: int, rest: bytes) -> bytes:
     `kind` is an opcode, plus the bit CONDITIONAL if there is a condition. `rest` holds the condition, the TTL and the
     *operand*, which `split_operation` returns in this order (operations.py). A Set's operand is its content.
     """
-    if kind & ~CONDITIONAL in (PATCH, EDIT):  # the operand has the content that the leader has computed
+    if kind & ~CONDITIONAL in VALUE_PATCHING_KINDS:  # the operand has the content that the leader has computed
         return computed_content(split_operation(kind, rest)[2])
     if kind & ~CONDITIONAL == INDEX_RECORD:  # of an index build; the operand is a catalog stamp, then only entries
         return with_derived(NO_INDEXES, split_operation(kind, rest)[2][NUMBER_BYTES:])

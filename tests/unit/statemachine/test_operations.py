@@ -1,39 +1,84 @@
 """Each row of the table of opcodes is complete, and says what its operation does."""
 
 import pytest
+from support.memory_engine import MemoryEngine
 from support.record_group import Group
 from support.rows import set_of
+from support.single_node_groups import entries_of, leading_groups, rows_of
+from support.virtual_time import virtual_time
 
+from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_derivation import deriver_of
+from ringhold.api._internal.slicing import finished
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine import evaluation, operations, records
+from ringhold.node.statemachine.catalog import encode_index_command, entry_of
 from ringhold.node.statemachine.encoding import encode_content, encode_derived
 from ringhold.node.statemachine.operations import (
     CONDITIONAL,
     OPCODES,
     Acts,
+    Command,
+    Entries,
     Opcode,
     Operand,
     encode_operation,
     is_valid_operation,
 )
-from ringhold.node.statemachine.patches import Edited, encode_edited, encode_requested
-from ringhold.ring.topology import FEATURE_LEVEL
+from ringhold.node.statemachine.patches import Edited, encode_edited, encode_filtered, encode_relation, encode_requested
+from ringhold.node.statemachine.quotas import FullQuotas
+from ringhold.ring.topology import FEATURE_LEVEL, Quota
 
+OLD_VALUE, NEW_VALUE = b'{"a":1}', b'{"a":"longer"}'
+INDEX = IndexDefinition.parse("by_a", b"", ["a"])
 OPERANDS = {
     Operand.NONE: b"",
-    Operand.CONTENT: encode_content(b"a longer value"),
+    Operand.CONTENT: encode_content(NEW_VALUE),
     Operand.NUMBER: (1000).to_bytes(8, "big"),
     Operand.BRANCHES: bytes(4),
     Operand.BYTES: b"z",
-    Operand.PATCH: encode_requested(b'{"a":1}', {}, upsert=False),
-    Operand.EDITS: encode_edited(b'{"a":1}', Edited([]), upsert=False, replaces_ttl=True),
-    Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(b"a longer value"),
+    Operand.PATCH: encode_requested(NEW_VALUE, {}, upsert=False),
+    Operand.EDITS: encode_edited(NEW_VALUE, Edited([]), upsert=False, replaces_ttl=True),
+    Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(NEW_VALUE),
     Operand.ENTRIES: bytes(8) + encode_derived([("name", b"value")]),
 }
+OWN_OPERANDS = {
+    operations.DELETE_MATCHING: b"",  # without conditions, every record matches
+    operations.DELETE_FILTERED: encode_filtered(parse_filter('{"a": 1}'), b""),
+    operations.COMPARE_FIELD: encode_relation("a", kv_pb2.OPERATOR_LESS, b"2"),
+}
+"""Operands for the kinds on which those of OPERANDS would have no effect."""
 UNUSED_KIND = CONDITIONAL - 2
 
 
 def rest_of(opcode: Opcode) -> bytes:
     return ((60_000).to_bytes(8, "big") if opcode.has_ttl else b"") + OPERANDS[opcode.operand]
+
+
+def example_of(kind: int) -> bytes:
+    """An operation on the record "k"."""
+    return encode_operation(kind, b"k", OWN_OPERANDS.get(kind, rest_of(OPCODES[kind])))
+
+
+async def after_a_leader_ran(kind, value, quotas=None):
+    """The value of the record "k", None if it is deleted, and the entries of INDEX."""
+    engine = MemoryEngine()
+    async with leading_groups(engine, [1]) as replication:
+
+        async def run(operation, request_id):
+            anchor_ms, has_patches = replication.groups.log_time_ms(1), operation[0] in operations.PATCH_KINDS
+            command = Command(request_id, anchor_ms, operation, 1, owner=b"", has_patches=has_patches)
+            await replication.proposals.propose_request(1, command, command.encode())
+
+        catalog = IndexCommand(catalog=Catalog(version=1, entries=[entry_of(INDEX, 1)]))
+        await replication.proposals.propose(1, encode_index_command(catalog), 0)
+        await run(set_of(b"k", value), b"first")
+        replication.proposals.preparer.full_quotas = quotas
+        await run(example_of(kind), b"second")
+    record = rows_of(engine, 1).get(b"k")
+    return record and record.value, {(name, entry) for name, entry, _ in entries_of(engine, 1)}
 
 
 def contents(group: Group) -> tuple[object, ...]:
@@ -67,11 +112,35 @@ def test_an_operation_does_what_its_row_says(kind: int) -> None:
         return  # only with the result of a leader, as in test_patches.py
     group.run(set_of(b"k", b"1"))
     before, size = contents(group), group.state_machine.state.bytes
-    # Without conditions, every record matches.
-    group.run(encode_operation(kind, b"k", b"" if kind == operations.DELETE_MATCHING else rest_of(opcode)))
+    group.run(example_of(kind))
     assert (contents(group) == before) == (opcode.acts is Acts.NEVER or kind == operations.NOTE)
     state = group.state_machine.state
     assert opcode.needs_space or (state.bytes <= size and not state.expiring_keys)
+
+
+@pytest.mark.parametrize("kind", OPCODES)
+@virtual_time
+async def test_an_operation_treats_declared_indexes_as_its_row_says(kind: int) -> None:
+    """It changes a JSON value only through the leader, so the entries are always those of the stored value (P15)."""
+    value, entries = await after_a_leader_ran(kind, OLD_VALUE)
+    declared = OPCODES[kind].entries
+    assert (value is None) == (declared is Entries.DELETED)
+    assert (value not in (None, OLD_VALUE)) == (declared in (Entries.DERIVED, Entries.PATCHED))
+    assert entries == (set(finished(deriver_of(INDEX).entries_sliced(b"k", value))) if value else set())
+
+
+@pytest.mark.parametrize("kind", OPCODES)
+@virtual_time
+async def test_an_operation_meets_quotas_as_its_row_says(kind: int) -> None:
+    """A full quota refuses it if it makes the value larger, and lets any other through."""
+    opcode = OPCODES[kind]
+    before = b"1" if opcode.entries is Entries.NUMBER else OLD_VALUE
+    unlimited, _ = await after_a_leader_ran(kind, before)
+    limited, _ = await after_a_leader_ran(kind, before, FullQuotas([Quota(b"k", 0)]))
+    grows = len(unlimited or b"") > len(before)
+    assert grows == (opcode.entries in (Entries.DERIVED, Entries.PATCHED, Entries.NUMBER))
+    assert opcode.needs_space or not grows
+    assert limited == (before if grows else unlimited)
 
 
 @pytest.mark.parametrize("kind", sorted(operations.GROUP_KINDS))
@@ -87,7 +156,7 @@ def test_an_operation_on_the_group_acts_only_in_the_first_place(kind: int) -> No
 @pytest.mark.parametrize("acts", [Acts.ON_RECORD, Acts.ON_GROUP])
 def test_a_row_without_an_effect_is_not_ignored(acts: Acts, monkeypatch: pytest.MonkeyPatch) -> None:
     """A new kind that should change something can't silently do nothing."""
-    monkeypatch.setitem(evaluation.OPCODES, UNUSED_KIND, Opcode(acts, Operand.NONE, 1, False, True))
+    monkeypatch.setitem(evaluation.OPCODES, UNUSED_KIND, Opcode(acts, Operand.NONE, Entries.KEPT, 1, False, True))
     if acts is Acts.ON_GROUP:
         monkeypatch.setattr(records, "GROUP_KINDS", {UNUSED_KIND})
     with pytest.raises(AssertionError, match="no effect"):
