@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from ...ring.access import AccessOperation, Right
-from ...ring.feature_levels import BACKUPS_LEVEL, FAILED_INDEXES_LEVEL, NAMED_ZONES_LEVEL, VALUES_LEVEL
+from ...ring.feature_levels import BACKUPS_LEVEL, FAILED_INDEXES_LEVEL, NAMED_ZONES_LEVEL
 from ...ring.hashing import hashed_part
 from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, level_of_rules, without_sign
@@ -262,7 +262,7 @@ class RestorePlanner:
             needed = max(
                 level_of_rules(index.rules),
                 NAMED_ZONES_LEVEL if definition.has_named_zone else 0,
-                VALUES_LEVEL if definition.has_later_operators else 0,
+                definition.operators_level,
             )
             if index.rules > FIRST_RULES and level < needed:
                 raise RestoreRefused(

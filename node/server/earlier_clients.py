@@ -6,16 +6,18 @@ arguments. See docs/reference/grpc.md, "Releases of clients".
 
 from typing import Any
 
+from ...api._internal.filters.parsing import OPERATOR_LEVELS
 from ...api._internal.indexes.index_definitions import LATEST_RULES, POSITION_RULES, IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
+from ...ring.feature_levels import FILTERS_LEVEL
 from .access.access_control import Handler
 
 RULES_MAX = LATEST_RULES
 """The last *rules* that 0.3.0 knows: the version of how an index derives its entries from records."""
 
-SIGNS_OF_LATER_NOTATION = ("~", "$size", "$type")
+SIGNS_OF_LATER_NOTATION = ("~", *(name for name, level in OPERATOR_LEVELS.items() if level > FILTERS_LEVEL))
 """A definition without any of these needs no parsing, which each restore point would repeat for every index."""
 
 
@@ -86,7 +88,7 @@ def _is_later(index: backups_pb2.BackupDefinition) -> bool:
     if not any(sign in text for text in (index.filter, *fields) for sign in SIGNS_OF_LATER_NOTATION):
         return False
     parsed = IndexDefinition.parse(index.name, index.prefix, fields, filter_text=index.filter)
-    return parsed.has_named_zone or parsed.has_later_operators
+    return parsed.has_named_zone or parsed.operators_level > FILTERS_LEVEL
 
 
 async def restore_records(handler: Handler, *arguments: object) -> Any:

@@ -14,10 +14,10 @@ from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.access import Permissions
 from ...ring.feature_levels import (
+    FILTERS_LEVEL,
     NAMED_ZONES_LEVEL,
     OWNER_LEVEL,
     UNIONS_LEVEL,
-    VALUES_LEVEL,
 )
 from ...ring.topology import FEATURE_LEVEL
 from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, parse_operations, split_operation
@@ -47,11 +47,13 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
 
 def _level_of(kind: int, rest: bytes) -> int:
     opcode = kind & ~CONDITIONAL
-    if opcode == EDIT and _needs_values_level(split_operation(kind, rest)[2]):
-        return VALUES_LEVEL
+    levels = [OPCODES[opcode].level]
+    if opcode == EDIT:
+        _, edited = decode_edited(split_operation(kind, rest)[2])
+        levels += [each.needed_level for each in edited.edits]
     if opcode in (EDIT, COMPARE_FIELD) and b"$zone" in rest and _has_later_zone(opcode, split_operation(kind, rest)[2]):
-        return NAMED_ZONES_LEVEL
-    return OPCODES[opcode].level
+        levels.append(NAMED_ZONES_LEVEL)
+    return max(levels)
 
 
 def _has_later_zone(opcode: int, requested: bytes) -> bool:
@@ -63,14 +65,13 @@ def _has_later_zone(opcode: int, requested: bytes) -> bool:
     return any(map(_LATER_ZONE.search, operands))
 
 
-def _needs_values_level(requested: bytes) -> bool:
-    return any(each.needs_values_level for each in decode_edited(requested)[1].edits)
-
-
 def check_notation_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:
-    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may not know its zones or operators."""
-    if feature_level < VALUES_LEVEL and asked.has_later_operators:
-        raise not_enabled(VALUES_LEVEL, feature_level)
+    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may not know its zones or operators.
+
+    Whether the request may have a filter at all, from FILTERS_LEVEL on, is for the caller to check.
+    """
+    if asked.operators_level > max(feature_level, FILTERS_LEVEL):
+        raise not_enabled(asked.operators_level, feature_level)
     if feature_level < NAMED_ZONES_LEVEL and asked.has_named_zone:
         raise not_enabled(NAMED_ZONES_LEVEL, feature_level)
 

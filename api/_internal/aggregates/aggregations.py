@@ -99,8 +99,8 @@ class Aggregation:
                 raise invalid_aggregate(f"{str(measure.field)!r} is not a number, so it has no sum or average")
 
     @property
-    def has_later_operators(self) -> bool:
-        return self.refuse_if is not None and self.refuse_if.has_later_operators
+    def operators_level(self) -> int:
+        return 0 if self.refuse_if is None else self.refuse_if.operators_level
 
     @property
     def has_named_zone(self) -> bool:

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from ....ring.feature_levels import VALUES_LEVEL
+from ....ring.feature_levels import EDITS_LEVEL, VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
@@ -99,10 +99,11 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
         return PLAIN_KINDS.get(self.kind, self.kind)
 
     @property
-    def needs_values_level(self) -> bool:
+    def needed_level(self) -> int:
+        """The feature level that its kind and the operators of its filter need."""
         if self.kind is EditKind.REMOVE_WHERE:
-            return element_filter(self.operand.strip())[0].has_later_operators
-        return self.kind not in NAMED_KINDS
+            return element_filter(self.operand.strip())[0].operators_level
+        return EDITS_LEVEL if self.kind in NAMED_KINDS else VALUES_LEVEL
 
     @property
     def label(self) -> str:

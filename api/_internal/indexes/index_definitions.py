@@ -127,8 +127,8 @@ class IndexDefinition:
         return any(each is not None and each.has_named_zone for each in (*self.fields, self.filter))
 
     @property
-    def has_later_operators(self) -> bool:
-        return self.filter is not None and self.filter.has_later_operators
+    def operators_level(self) -> int:
+        return 0 if self.filter is None else self.filter.operators_level
 
     @property
     def needs_latest_rules(self) -> bool:

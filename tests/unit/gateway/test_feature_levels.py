@@ -8,9 +8,12 @@ from support.transacting import transact, transfer, value
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.documents.edits import EditKind
+from ringhold.api._internal.filters import parsing
+from ringhold.api._internal.filters.parsing import OPERATOR_LEVELS
 from ringhold.api.errors import InvalidRequest, KeyNotFound, Unsupported
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.indexes.requested import new_definition
+from ringhold.ring.topology import FEATURE_LEVEL
 
 
 @pytest.mark.parametrize(
@@ -73,3 +76,45 @@ async def test_the_later_operators_of_filters_need_level_4():
             await gateway.mutate(kv_pb2.PatchRequest(key=b"k", edits={"fields": [edit]}), deadline)
         with pytest.raises(Unsupported, match="needs feature level 4"):
             new_definition(indexes_pb2.IndexDefinition(name="a", fields=["a"], filter='{"a": {"$size": 1}}'), 3)
+
+
+def test_a_new_operator_needs_a_level_that_no_release_has():
+    """Nodes of every release up to level 8 know only these operators, and would refuse another."""
+    released = dict.fromkeys(
+        ["$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not"],
+        3,
+    )
+    released |= dict.fromkeys(["$size", "$type", "$regex", "$options", "$regularExpression"], 4)
+    assert {name: level for name, level in OPERATOR_LEVELS.items() if level <= 8} == released
+    assert max(OPERATOR_LEVELS.values()) <= FEATURE_LEVEL
+
+
+@pytest.mark.parametrize(
+    ("operator", "condition"),
+    [("$size", '{"$size": 1}'), ("$nin", '{"$nin": [1]}'), ("$lt", '{"$type": "int", "$not": {"$lt": 1}}')],
+)
+@virtual_time
+async def test_an_operator_needs_the_level_that_it_names(operator, condition, monkeypatch):
+    """In a filter, an edit and a partial index. The highest level of their operators counts."""
+    monkeypatch.setitem(OPERATOR_LEVELS, operator, FEATURE_LEVEL)
+    monkeypatch.setattr(parsing, "_parse_small", parsing._parse)  # the cache must not keep these levels
+    wanted = f'{{"a": {condition}}}'
+    edit = {"kind": EditKind.REMOVE_WHERE, "path": "a", "operand": wanted.encode()}
+    patch = kv_pb2.PatchRequest(key=b"k", upsert=True, edits={"fields": [edit]})
+    index = indexes_pb2.IndexDefinition(name="a", fields=["a"], filter=wanted)
+    async with small_cluster("a") as cluster:
+        gateway, deadline = cluster.nodes["a"].gateway, cluster.clock.now() + 10
+
+        async def declare():
+            new_definition(index, cluster.topology.feature_level)
+
+        for call in (
+            lambda: gateway.scan(kv_pb2.ScanRequest(prefix=b"", filter=wanted), deadline),
+            lambda: gateway.mutate(patch, deadline),
+            declare,
+        ):
+            cluster.topology = replace(cluster.topology, feature_level=FEATURE_LEVEL - 1)
+            with pytest.raises(Unsupported, match=f"needs feature level {FEATURE_LEVEL}"):
+                await call()
+            cluster.topology = replace(cluster.topology, feature_level=FEATURE_LEVEL)
+            await call()
