@@ -503,6 +503,8 @@ class Nemesis:
 
     async def _suspend(self, after_s: float) -> None:
         await asyncio.sleep(after_s)
+        await wait_until(lambda: not self._network.retries_without_anchor)
+        self._network.suspensions += 1
         seconds = self._rng.uniform(*SUSPENSION_S)
         self._record("suspension of all", f"{seconds:.0f} s")
         for clock in self._clocks:

@@ -60,6 +60,9 @@ class Network:
         """The machines whose frames and snapshots have a limited bandwidth in each direction (bandwidth.py)."""
         self.busy_until: dict[tuple[str, str], float] = {}
         self.bytes_carried = 0
+        self.suspensions = 0
+        self.retries_without_anchor = 0
+        """How often all machines have been suspended, and the retries in progress that delay it (retry_window.py)."""
         self._loop = loop
         self._blocked: dict[tuple[str, str, Channel], None] = {}
         self._context = copy_context()

@@ -21,6 +21,7 @@ from ringhold.node.server.methods import SIMPLE
 from ringhold.node.server.repeated_calls import PREVIOUS_ATTEMPTS_KEY
 
 from .machines import Machine
+from .retry_window import RetryWindow
 from .rpc import CallNetwork, ClientNetwork, ConnectionLost, ConnectionRefused
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
@@ -28,6 +29,7 @@ CONFIG = json.loads((EXAMPLES / "service-config.json").read_text())
 CONFIG_WITH_IDS = json.loads((EXAMPLES / "service-config-with-ids.json").read_text())
 
 RECONNECT_S = 0.05
+WRITES = ("Set", "Delete")
 
 
 def retry_policy(config: Mapping[str, Any], method: str) -> Mapping[str, Any]:
@@ -65,16 +67,22 @@ class StockChannel:
         now, method = asyncio.get_running_loop().time, type(request).__name__.removesuffix("Request")
         policy, deadline = retry_policy(self._config, method), now() + timeout_s
         headers = [(REQUEST_ID_KEY, self._rng.randbytes(16).hex())] if self._adds_ids else []
-        attempts, doubt = 0, None
+        attempts, doubt, window = 0, None, RetryWindow(self._network.network)
         while True:
             previous = [(PREVIOUS_ATTEMPTS_KEY, str(attempts))] if attempts else []
-            code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
+            if not (attempts and self._adds_ids and method in WRITES):
+                code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
+            elif window.is_open:
+                with window.retrying():
+                    code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
+            else:
+                code, outcome = Code.DEADLINE_EXCEEDED, error_for("TIMED_OUT", "the client was suspended")
             if not isinstance(outcome, RingholdError):
                 return outcome
             attempts, first = attempts + 1, None
             doubt = outcome if isinstance(outcome, InDoubt) else doubt
             if code.name not in policy["retryableStatusCodes"] or attempts == policy["maxAttempts"]:
-                raise doubt if doubt is not None and method in ("Set", "Delete") else outcome
+                raise doubt if doubt is not None and method in WRITES else outcome
             self._network.network.trace.count(f"stock client retries a {method}")
             await asyncio.sleep(min(backoff_s(policy, attempts) * self._rng.uniform(0.8, 1.2), deadline - now()))
 
