@@ -8,6 +8,7 @@ import asyncio
 import random
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import aclosing, contextmanager
+from contextvars import Context, copy_context
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -311,11 +312,25 @@ class DiskNemesis:
         while await holds_within(REFUSED_S_MAX, lambda: bool(refusals) or machine.is_retired) and machine in refusals:
             refusals.clear()
             self._boot(machine)
-        machine.on_identity_conflict = None
+        machine.on_identity_conflict = partial(self._restart_if_displaced, machine, clone.generation, copy_context())
         if clone.is_up:
             if not machine.is_retired:
                 self._report_violation(f"{clone.name} runs on a copy of the disk of {machine.name}, and is not refused")
             clone.crash(0.0, silently=False)
+
+    def _restart_if_displaced(
+        self, machine: Machine, clone_generation: int, outside: Context, error: IdentityConflict
+    ) -> None:
+        """A new node may have met the clone first. It refuses the original even after the clone has stopped (P11).
+
+        The next start of the original has a later generation than the clone, so nobody may refuse that.
+        """
+        if machine.generation > clone_generation:
+            self._report_violation(f"{machine.name} is refused because of an earlier process: {error!r}")
+            return
+        self._trace.count("original refused because of its copy")
+        machine.crash(0.0, silently=False)
+        asyncio.get_running_loop().call_later(DOWN_S_MAX, self._boot, machine, context=outside)
 
     def _stop_refused(self, one: Machine, refusals: list[Machine], error: IdentityConflict) -> None:
         self._trace.count(
