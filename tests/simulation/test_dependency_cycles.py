@@ -7,6 +7,7 @@ from random import Random
 import pytest
 from simulation.checkers.dependency_cycles import Append, ListRead, Transaction, anomalies
 from simulation.checkers.history import Completion
+from simulation.workloads.booking_workload import by_booking
 
 MARKS = {"?": Completion.INFO, "!": Completion.FAIL}
 
@@ -113,3 +114,21 @@ def test_it_agrees_with_a_search_of_all_orders():
         assert is_valid == (not anomalies(transactions)), transactions
         valid += is_valid
     assert 40 < valid < 360
+
+
+@pytest.mark.parametrize(
+    ("text", "is_serializable"),
+    [
+        pytest.param("x+a then x+b then x=ba", True, id="versions in another order"),
+        pytest.param("x+a then x+b, x=b", False, id="only the later booking"),
+        pytest.param("x+a, x+b, x=a, x=b", False, id="each without the other"),
+        pytest.param("x= x+a, x= x+b", False, id="double booking"),
+        pytest.param("x= y+a, y= x+b", False, id="write skew"),
+        pytest.param("! x+a then x=a", False, id="aborted"),
+        pytest.param("x+a then x=aa", False, id="twice"),
+        pytest.param("x=a", False, id="never booked"),
+    ],
+)
+def test_only_queries_order_bookings(text: str, is_serializable: bool) -> None:
+    """A room is a set: what a query has found counts, but not the order of its records."""
+    assert (not anomalies(by_booking(history(text)))) == is_serializable

@@ -1,13 +1,15 @@
 """The clients that query a room and then book it, on condition that the query's result still holds (P16).
 
-Bookings are never removed, and each has a key of its own. So only the comparison of ranges orders two of them. In the
-order of their versions, the bookings of a room are a list, and dependency_cycles.py judges what was read of these.
+Bookings are never removed, and each has a key of its own. So only the comparison of ranges orders two of them. Their
+versions do not: a part that is finished late gets a later version than a transaction that follows it. To
+dependency_cycles.py, each booking is therefore a list of one element, and a query reads all lists of its room.
 """
 
 import json
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import combinations
 from typing import Any, ClassVar
 
@@ -45,7 +47,23 @@ class Rooms:
         return rooms
 
     def violations(self) -> list[str]:
-        return anomalies(self.lists.transactions)
+        return anomalies(by_booking(self.lists.transactions))
+
+
+def by_booking(transactions: Sequence[Transaction]) -> list[Transaction]:
+    """The same history, with a key for each booking instead of one for each room."""
+    names: dict[bytes, dict[str, None]] = defaultdict(dict)
+    for step in (step for each in transactions for step in each.steps):
+        names[step.key].update(dict.fromkeys(step.elements if isinstance(step, ListRead) else [step.element]))
+
+    def split(step: Append | ListRead) -> Iterator[Append | ListRead]:
+        if isinstance(step, Append):
+            yield Append(key_in(step.key, step.element), step.element)
+            return
+        for name in names[step.key]:
+            yield ListRead(key_in(step.key, name), (name,) * step.elements.count(name))
+
+    return [replace(each, steps=[part for step in each.steps for part in split(step)]) for each in transactions]
 
 
 @dataclass(frozen=True)
