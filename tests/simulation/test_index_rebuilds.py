@@ -15,11 +15,12 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.declared_indexes import declared_index_of, running_successor
+from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.bulk import delete_matches, key_pages
 from ringhold.node.indexes import builder, coordinator, permissions, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
@@ -142,6 +143,11 @@ async def test_a_stale_query_asks_the_leaders_if_replicas_have_no_index_in_commo
 
         monkeypatch.setattr(local_query.LocalQueries, "query_stale", with_a_lagging_replica)
         assert await values_in(node, consistency=kv_pb2.CONSISTENCY_STALE) == b"y" * RECORDS
+        stale = kv_pb2.CONSISTENCY_STALE
+        by_filter = queries_pb2.QueryRequest(criteria=criteria_of({"b": "y"}, b""), consistency=stale)
+        for page in await page_of(node, consistency=stale), await node.gateway.query(by_filter, soon(node)):
+            assert (page.stale, page.HasField("behind_ms"), page.behind_ms) == (True, True, 0)
+        assert not (await page_of(node)).stale
 
 
 @virtual_time

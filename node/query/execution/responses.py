@@ -53,6 +53,13 @@ def describe(response: PageResponse, found: QueryResult, plan: Plan, topology: T
             response.behind_ms = gathered.behind_ms
 
 
+def mark_as_stale(response: PageResponse) -> None:
+    """Every response to a stale request says so. If leaders have answered instead of any replica, it has no lag."""
+    if not response.stale:
+        response.stale = True
+        response.behind_ms = 0
+
+
 async def fill_messages(
     fill: Callable[[Sequence[Item]], None], items: Sequence[Item], plan: Plan, work: int = ITEM_WORK
 ) -> None:
