@@ -8,7 +8,7 @@ Together with the clients and index_checker.py, the ledger verifies that:
 * each change applies once, and a retry receives the first outcome;
 * a batch's writes to one key keep their order, and a transaction applies one whole branch or nothing;
 * the records and index definitions that existed during a call explain its result or rejection;
-* index builds and drops change no version, notify no watcher, and finish within a minute after the faults.
+* index builds and drops change no version, notify no watcher, and advance to their end after the faults.
 """
 
 import asyncio

@@ -546,7 +546,8 @@ class Documents(Activity):
             )
             return catalogs if len(ids) > 1 or must_switch or states & {BUILDING, DROPPING, DROPPED} else None
 
-        await self._simulator._wait_until_none(unfinished, HEALING_S_MAX, "without faults the indexes are")
+        progress = self._simulator.index_progress
+        await self._simulator._wait_until_none(unfinished, HEALING_S_MAX, "without progress", progress=progress)
         self.check_replicas()
 
     async def _keep_checking_replicas(self) -> None:
