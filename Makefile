@@ -19,6 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
+MINUTES ?=
 CI_SEEDS := 3
 LONG_TESTS := tests
 OTHER_PYTHON_TESTS ?= tests
@@ -388,8 +389,12 @@ release-fixtures: installed ## Let the earlier releases write the data directori
 	cd tests && ../$(CHECKS)/python -m releases.local_directory
 
 .PHONY: sim
-sim: installed ## The simulator over the first SEEDS seeds (make sim SEEDS=300).
+sim: installed ## The simulator over the first SEEDS seeds, or over new ones for a time (make sim MINUTES=60).
+ifeq ($(MINUTES),)
 	$(PYTEST) --first-seed=$(FIRST_SEED) --seeds=$(SEEDS) tests/simulation/test_seeds.py
+else
+	cd tests && ../$(CHECKS)/python -m simulation --minutes $(MINUTES) $(SIM)
+endif
 
 .PHONY: sim-bugs
 sim-bugs: installed ## Plant each known bug; print the first seed of the simulator that detects it.
