@@ -7,7 +7,7 @@ lack, and then sends all incomplete groups that have one. A group is *named* if 
 from collections.abc import Mapping, Sequence
 
 from ..._internal.wire.commands import ANCHOR_WANTED
-from ...errors import KeyNotFound, Reason, RingholdError, error_for
+from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation
 from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
@@ -119,11 +119,7 @@ class BatchCall(Call[list[OperationResult]]):
             if error is None:
                 self._context.routing.observe_header(result.get.header, self._address, now)
                 group.retries.set_anchor(result.get.header.log_time_ms)
-            elif isinstance(error, KeyNotFound):
-                group.retries.set_anchor(log_time_in(error))
-            elif (final := ReadRetryState().record_error(error)) is not None:  # the error is not transient
-                group.record_error(final)
-            else:
+            elif not group.retries.take_anchor_of_read(error):
                 group.retries.record_anchor_error(error)
         return self._next_step(now)
 

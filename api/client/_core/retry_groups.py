@@ -3,6 +3,9 @@
 A read, or a mutation with a request_id of its own, is a group by itself. The mutations of one partition that share the
 batch's request_id form one command there, so they are one group: retrying only some of them would send another payload
 under the same request_id, which the partition rejects.
+
+The operations of a group share only their request_id and anchor. Each ends with an error from its own attempts, because
+the gateway refuses invalid or denied operations one by one, and a large group forms several commands.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,10 +13,11 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from ..._internal.wire.commands import command_id
-from ...errors import InDoubt, KeyNotFound, RingholdError
+from ..._internal.wire.status import is_logged
+from ...errors import InDoubt, KeyNotFound, Reason, RingholdError
 from ..operations import Get, Operation
 from ..results import Record
-from .retry_state import MutationRetryState, ReadRetryState, without_doubt
+from .retry_state import RETRIED_ERRORS, MutationRetryState, ReadRetryState, without_doubt
 
 OperationResult: TypeAlias = Record | int | RingholdError
 """The result of an operation of a batch: a Record of a Get, a version, the number of an Increment, or an error."""
@@ -21,13 +25,15 @@ OperationResult: TypeAlias = Record | int | RingholdError
 
 @dataclass(slots=True)
 class RetryGroup:
-    """Operations of a batch that are retried together. `keys` and `results` are indexed by position in the batch."""
+    """Operations of a batch that are retried together. Its dictionaries are indexed by position in the batch."""
 
-    retries: ReadRetryState | MutationRetryState
+    retries: ReadRetryState | MutationRetryState  # what concerns all operations, such as the anchor
     partition: int | None
     keys: dict[int, bytes]
     results: dict[int, OperationResult] = field(default_factory=dict)  # the final ones so far
     is_complete: bool = False  # whether an attempt has given a final result for each operation
+    _own_retries: dict[int, ReadRetryState | MutationRetryState] = field(default_factory=dict)  # of those that failed
+    _settled: set[int] = field(default_factory=set)  # those whose result holds for all attempts, also later ones
 
     @property
     def positions(self) -> list[int]:
@@ -45,31 +51,73 @@ class RetryGroup:
     @property
     def has_no_effect(self) -> bool:
         """Whether it is certain that no attempt has had an effect."""
-        may_be_applied = isinstance(self.retries, MutationRetryState) and self.retries.may_be_applied
-        return not self.results and not may_be_applied
+        return not self.results and not any(map(may_be_applied, self._own_retries.values()))
 
     def record_results(self, results: Mapping[int, OperationResult]) -> RingholdError | None:
         """Records the results of an attempt. Returns the error that requires a retry, None if the group is complete."""
-        final_errors: dict[str, RingholdError | None] = {}
+        errors = {at: each for at, each in results.items() if isinstance(each, RingholdError)}
+        if not errors:
+            self.results |= results
+            self.is_complete = True
+            return None
+        if isinstance(self.retries, MutationRetryState):
+            if (expired := self._replace_expired_anchor(results)) is not None:
+                return expired
+            self._settle_logged_commands(results)
+        # A group of several commands is repeated as a whole, also if some of them are settled.
         retry_error: RingholdError | None = None
-        self.results |= {at: each for at, each in results.items() if not isinstance(each, RingholdError)}
-        # A group of several commands is repeated as a whole, also if some of them are applied.
-        applied = {at for at, each in self.results.items() if not isinstance(each, RingholdError)}
-        if applied and isinstance(self.retries, MutationRetryState):
-            self.retries.keep_anchor()
-        for position, result in results.items():
-            if position in applied or not isinstance(result, RingholdError):
-                continue
-            if result.reason not in final_errors:
-                final_errors[result.reason] = self.retries.record_error(result)
-            final = final_errors[result.reason]
-            if final is None:
-                retry_error = result
-            else:
-                # An error of the same kind has details of its own, such as the current version.
-                self.results[position] = self._with_key(position, result if final.reason == result.reason else final)
+        for position, error in errors.items():
+            if position not in self._settled and self._record_own_error(position, error):
+                retry_error = error
         self.is_complete = retry_error is None
         return retry_error
+
+    def _replace_expired_anchor(self, results: Mapping[int, OperationResult]) -> RingholdError | None:
+        """Starts over with a new anchor if the old one has expired, and no attempt has applied anything.
+
+        Returns the error that says that it has expired, or None if the anchor stays.
+        """
+        assert isinstance(self.retries, MutationRetryState)
+        errors = [each for each in results.values() if isinstance(each, RingholdError)]
+        if len(errors) < len(results) or any(isinstance(each, InDoubt) for each in errors):
+            self.retries.keep_anchor()
+        expired = next((each for each in errors if each.reason == Reason.REQUEST_EXPIRED), None)
+        if expired is None or not self.retries.replace_anchor(expired):
+            return None
+        self.results, self._own_retries, self._settled = {}, {}, set()
+        return expired
+
+    def _settle_logged_commands(self, results: Mapping[int, OperationResult]) -> None:
+        """Keeps the results of the commands whose outcome is in the partition's log.
+
+        That includes the errors of operations that the gateway has left out of such a command. No attempt can apply
+        them, because its payload would differ from the logged one.
+        """
+        assert isinstance(self.retries, MutationRetryState)
+        commands = {at: command_id(self.retries.request_id, number) for number, at in enumerate(self.keys)}
+        logged = {commands[at] for at, each in results.items() if proves_payload(each)}
+        for position, result in results.items():
+            is_new = position not in self._settled
+            if is_new and commands[position] in logged and not isinstance(result, RETRIED_ERRORS):
+                self.results[position] = self._with_key(position, result)
+                self._settled.add(position)
+
+    def _record_own_error(self, position: int, error: RingholdError) -> bool:
+        """Records the error of one operation. Returns whether the operation needs another attempt."""
+        retries = self._own_retries.get(position)
+        if retries is None:
+            retries = self._own_retries[position] = self._new_retries(position)
+        final = retries.record_error(error)
+        if final is not None:
+            self.results[position] = self._with_key(position, final)
+        elif may_be_applied(retries):
+            self.results.pop(position, None)  # an earlier refusal says nothing about this attempt
+        return final is None
+
+    def _new_retries(self, position: int) -> ReadRetryState | MutationRetryState:
+        if isinstance(self.retries, ReadRetryState):
+            return self.retries  # a read is a group by itself
+        return MutationRetryState(self.retries.request_id, self.keys[position], self.retries.anchor)
 
     def record_error(self, error: RingholdError) -> RingholdError | None:
         """Records that an attempt failed as a whole. Returns the same as `record_results`."""
@@ -89,18 +137,30 @@ class RetryGroup:
 
     def record_deadline(self) -> None:
         """Gives each operation without a result the error for the passed deadline."""
-        for position in self.positions:
-            self.results.setdefault(position, self._with_key(position, self.retries.deadline_error()))
+        for position in self.keys.keys() - self.results.keys():
+            retries = self._own_retries.get(position, self.retries)
+            self.results[position] = self._with_key(position, retries.deadline_error())
 
-    def _with_key(self, position: int, error: RingholdError) -> RingholdError:
+    def _with_key(self, position: int, result: OperationResult) -> OperationResult:
         """Adds the operation's key to KeyNotFound, and its key and the id of its command to InDoubt."""
-        if isinstance(error, KeyNotFound):
-            return error.with_key(self.keys[position])
-        if not isinstance(error, InDoubt):
-            return error
+        if isinstance(result, KeyNotFound):
+            return result.with_key(self.keys[position])
+        if not isinstance(result, InDoubt):
+            return result
         assert isinstance(self.retries, MutationRetryState)
         number = self.positions.index(position)
-        return error.with_key(self.keys[position], command_id(self.retries.request_id, number))
+        return result.with_key(self.keys[position], command_id(self.retries.request_id, number))
+
+
+def may_be_applied(retries: ReadRetryState | MutationRetryState) -> bool:
+    return isinstance(retries, MutationRetryState) and retries.may_be_applied
+
+
+def proves_payload(result: OperationResult) -> bool:
+    """Whether the result of a mutation shows that its partition has logged the very command of this attempt."""
+    if not isinstance(result, RingholdError):
+        return True
+    return is_logged(result) and result.reason != Reason.REQUEST_ID_REUSED
 
 
 def group_operations(

@@ -25,6 +25,9 @@ from ...errors import (
 UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.NOT_READY, Reason.DRAINING})
 """Reasons that describe an endpoint and not the request."""
 
+RETRIED_ERRORS = (InDoubt, Unavailable, Overloaded)
+"""The errors after which a mutation or a cluster change is retried."""
+
 ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
 
@@ -98,17 +101,23 @@ class MutationRetryState:
     def record_error(self, error: RingholdError) -> RingholdError | None:
         self._last = more_informative(self._last, error)
         self._doubt = reason_for_doubt(self._doubt, error)
-        if isinstance(error, InDoubt | Unavailable | Overloaded):
+        if isinstance(error, RETRIED_ERRORS):
             return None
         if self.may_be_applied:
             # Only the group's log ends the doubt. It has the outcome if the key has no record, another mutation has the
             # request_id, it was resolved first, the record did not allow it, or a transaction's operation was refused.
             return error if is_logged(error) else self._unknown_outcome()
-        if error.reason == Reason.REQUEST_EXPIRED and self._may_replace_anchor and (anchor := log_time_in(error)):
-            self.anchor, self._may_replace_anchor = anchor, False
-            self._last = TimedOut(Reason.TIMED_OUT, "the deadline passed before an attempt with a new anchor")
+        if error.reason == Reason.REQUEST_EXPIRED and self.replace_anchor(error):
             return None
         return error
+
+    def replace_anchor(self, expired: RingholdError) -> bool:
+        """Takes a new anchor from REQUEST_EXPIRED, and returns whether that was allowed."""
+        if not self._may_replace_anchor or not (anchor := log_time_in(expired)):
+            return False
+        self.anchor, self._may_replace_anchor = anchor, False
+        self._last = TimedOut(Reason.TIMED_OUT, "the deadline passed before an attempt with a new anchor")
+        return True
 
     def deadline_error(self) -> RingholdError:
         return self._unknown_outcome() if self.may_be_applied else self._last or no_attempt_error()
@@ -117,8 +126,19 @@ class MutationRetryState:
         """Sets the anchor to the log time of the partition; 0 if the partition did not report it."""
         self.anchor = log_time_ms or ANCHOR_MIN
 
+    def take_anchor_of_read(self, error: RingholdError) -> bool:
+        """Sets the anchor after the read for the log time has failed for good. Returns False if it should be retried.
+
+        The error is usually KeyNotFound. No other one holds for the mutation either: the user may write but not read,
+        or the record may be too large for the response. So the mutation is sent, and gets an answer of its own.
+        """
+        if ReadRetryState().record_error(error) is None:
+            return False
+        self.set_anchor(log_time_in(error))
+        return True
+
     def keep_anchor(self) -> None:
-        """Records that a part of the request is applied. Under another anchor, a retry would apply it again."""
+        """Records that a part of the request may be applied. Under another anchor, a retry would apply it again."""
         self._may_replace_anchor = False
 
     def record_anchor_error(self, error: RingholdError) -> None:
@@ -148,7 +168,7 @@ class ChangeRetryState:
     def record_error(self, error: RingholdError) -> RingholdError | None:
         self._last = more_informative(self._last, error)
         self._doubt = reason_for_doubt(self._doubt, error)
-        return None if isinstance(error, InDoubt | Unavailable | Overloaded) else self.deadline_error()
+        return None if isinstance(error, RETRIED_ERRORS) else self.deadline_error()
 
     def deadline_error(self) -> RingholdError:
         if self._doubt is None:

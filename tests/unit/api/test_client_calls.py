@@ -671,3 +671,13 @@ def test_retries_and_endpoint_changes_are_logged_without_data(caplog: pytest.Log
     assert f"avoiding {address}" in caplog.text
     assert "secret" not in caplog.text
     assert {record.levelname for record in caplog.records} == {"DEBUG"}
+
+
+def test_a_user_who_may_not_read_gets_the_anchor_from_the_write() -> None:
+    call = core_with_topology(log_time_ms=0).mutate(Set("a", "1"))
+    effect: Any = call.start(0.0)
+    assert isinstance(effect.request, kv_pb2.GetRequest)
+    effect = next_attempt(call, call.handle(AttemptFailed(error("PERMISSION_DENIED")), 0.0), 0.0)
+    assert isinstance(effect.request, kv_pb2.SetRequest)
+    effect = next_attempt(call, call.handle(AttemptFailed(error("REQUEST_EXPIRED", log_time_ms="9000")), 0.0), 0.0)
+    assert effect.request.anchor == 9_000

@@ -12,6 +12,7 @@ from typing import Any
 
 import psutil
 import pytest
+from support.client_core import batch_results, keys_of
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
@@ -514,3 +515,22 @@ def test_options_that_do_not_fit_are_refused(ringhold: RunCommand, arguments: st
     """Before the file is opened."""
     ended = ringhold(*arguments.split())
     assert (ended.code, problem in ended.err) == (2, True)
+
+
+@pytest.mark.usefixtures("one_leader", "_virtual_deadlines")
+def test_a_row_that_had_to_wait_is_not_reported_as_the_duplicate_beside_it(
+    ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The partition is busy until the first batch's deadline, and refuses its last row."""
+    apply = cluster.store.batch
+
+    def batch(request: Any) -> Any:
+        if len(request.operations) < 12 or not request.operations[0].HasField("set"):
+            return apply(request)
+        failing = {key: error_for("NO_QUORUM", "no leader") for key in keys_of(request)}
+        return batch_results(request, failing | {keys_of(request)[-1]: error_for("DUPLICATE_VALUE", "it is taken")})
+
+    monkeypatch.setattr(cluster.store, "batch", batch)
+    ended = ringhold("import", "-", "--key", "id", "--timeout", "1.5", stdin=rows(12).encode())
+    assert ended.out == b"imported 11 records, 1 bad line\n"
+    assert len(cluster.store.rows) == 11
