@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..raft.replica import Replica
+from ..raft.standing import Standing
 from ..replication.pending import PendingCommand
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
@@ -22,6 +23,7 @@ class ReplicaSurvey:
 
     leaderless: int = 0
     under_replicated: int = 0
+    is_system_group_under_replicated: bool = False
     lag_entries: Counter[str] = field(default_factory=Counter)
 
 
@@ -40,6 +42,7 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
             for peer in replica.leader_state.progress:
                 survey.lag_entries[peer] += replica.entries_behind(peer)
         if group == SYSTEM_GROUP:
+            survey.is_system_group_under_replicated = replica is not None and lacks_working_voter(replica, clock.now())
             continue
         if replica is not None and replica.configuration.voters:
             working, has_leader = replica.working_voters(clock.now()), knows_leader(replica, clock.now())
@@ -50,6 +53,11 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
         survey.leaderless += not has_leader
         survey.under_replicated += working < topology.replication_factor
     return survey
+
+
+def lacks_working_voter(replica: Replica[PendingCommand], now: float) -> bool:
+    voters = replica.configuration.voting_nodes
+    return any(replica.standing_of(node, now) is not Standing.WORKING for node in voters)
 
 
 def knows_leader(replica: Replica[PendingCommand], now: float) -> bool:

@@ -2,6 +2,7 @@
 
 import re
 from math import inf
+from unittest.mock import patch
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
@@ -10,10 +11,12 @@ from simulation.world.network import Channel
 from simulation.world.scripted import GROUP, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.admin.catching_up import PATIENCE_S
 from ringhold.node.admin.cluster_health import HEALTHY
 from ringhold.node.admin.replica_survey import survey_replicas
-from ringhold.ring.topology import NodeState
+from ringhold.node.raft.standing import LAG_S_MAX
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 pytestmark = pytest.mark.long
 
@@ -180,3 +183,41 @@ def test_groups_without_a_majority_keep_no_node_waiting_forever() -> None:
         await cluster.wait_until(lambda: not reason(survivor))
 
     run_without_faults(scenario)
+
+
+@pytest.mark.ci_variants("step-system group")
+@pytest.mark.parametrize("group", [pytest.param(GROUP, id="partition"), pytest.param(SYSTEM_GROUP, id="system group")])
+@pytest.mark.parametrize("stuck_in", ["step", "take_committed"])
+def test_a_voter_that_is_stuck_on_a_healthy_node_shows_in_status_and_metrics(group: int, stuck_in: str) -> None:
+    """The voter ignores its leader, or it acknowledges entries and never applies them."""
+
+    async def under_replicated(cluster: ScriptedCluster) -> tuple[int, bool]:
+        """The maximum over all nodes, as in the alert."""
+        surveys = [
+            await survey_replicas(cluster.topology, each.node.replication, each.node_id, each.clock)
+            for each in cluster.machines
+        ]
+        partitions = max(each.under_replicated for each in surveys)
+        return partitions, any(each.is_system_group_under_replicated for each in surveys)
+
+    async def write_to_both_groups(cluster: ScriptedCluster, gateway: Machine, number: int) -> None:
+        await cluster.client(gateway).set(b"missed")
+        await cluster.change_topology(ClusterOperation(heal_after_s=3_600 + number), through=gateway.name)
+
+    async def script(cluster: ScriptedCluster) -> None:
+        await all_catch_up(cluster)
+        assert await under_replicated(cluster) == (0, False)
+        leader, stuck, _ = cluster.leader_first(group)
+        replica = stuck.node.replication.replica_set.replicas[group]
+        with patch.object(replica, stuck_in, lambda *_: None if stuck_in == "step" else []):
+            await write_to_both_groups(cluster, leader, 1)
+            await pass_time(LAG_S_MAX + 2)
+            for gateway in (leader, stuck):
+                assert stuck.name in (await problems(cluster, gateway))["CATCHING_UP"]
+            assert await under_replicated(cluster) == ((0, True) if group == SYSTEM_GROUP else (1, False))
+        await write_to_both_groups(cluster, leader, 2)
+        await pass_time(LAG_S_MAX)
+        assert await problems(cluster, leader) == {}
+        assert await under_replicated(cluster) == (0, False)
+
+    assert run_script(script).violations == []
