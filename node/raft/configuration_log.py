@@ -18,15 +18,6 @@ class ConfigurationLog:
         return self._entries[0]
 
     @property
-    def committed_index(self) -> int:
-        """The index of the newest configuration that the log alone proves to be committed.
-
-        A leader appends a configuration only once the previous one is committed, so only the newest can be undone.
-        """
-        index, _ = self._entries[-2] if len(self._entries) > 1 else self.applied
-        return index
-
-    @property
     def all(self) -> Sequence[Configuration]:
         """Every configuration that may turn out to be valid."""
         return [each for _, each in self._entries]

@@ -4,7 +4,6 @@ import pytest
 from support.raft_schedules import AbsenceSchedule, JointSchedule, Schedule
 
 from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.configuration_log import ConfigurationLog
 from ringhold.node.raft.replica import Replica
 
 pytestmark = pytest.mark.long
@@ -88,6 +87,12 @@ def test_the_schedules_find_a_voter_that_trusts_an_uncommitted_replica_id(monkey
 @pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 def test_the_schedules_find_a_restarted_leader_that_skips_new_voters(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ConfigurationLog, "committed_index", 0)
+    track_members = Replica._track_members
+
+    def skips_new_voters(self, state, now):
+        track_members(self, state, now)
+        state.progress = {node: each for node, each in state.progress.items() if each.replica_id <= self.commit_index}
+
+    monkeypatch.setattr(Replica, "_track_members", skips_new_voters)
     with pytest.raises(AssertionError, match="_has_serving_leader"):
         run_absence_seeds(range(SEEDS_LONG))
