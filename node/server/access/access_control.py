@@ -26,7 +26,7 @@ from ...runtime.log_limit import LogRateLimit
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits
-from .reserved_names import ReservedNames, stand_in
+from .reserved_names import ReservedNames
 from .rights import AccessPolicy, denial_of
 
 AUDITED_WHOLE_BYTES_MAX = 4 * KIB
@@ -174,15 +174,16 @@ class AccessControl:
             return await handler(request, deadline, permissions)
         self._log_refusal(method, permissions.user, caller, refused[min(refused)], operations=len(refused))
         results: list[kv_pb2.OperationResult] = []
-        # A denied operation is left out. One with a reserved index name is replaced, to keep its place: see `stand_in`.
-        if allowed := [stand_in(each.set) if at in reserved else each for at, each in operations if at not in denied]:
+        if len(refused) < len(operations):
+            allowed = [stand_in(each) if at in refused else each for at, each in operations]
             allowed_batch = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
             results += (await handler(allowed_batch, deadline, permissions)).results
-        for at, error in sorted(refused.items()):  # in this order, each insertion gets its final position
-            if at not in denied:
-                del results[at]  # the result of the stand-in
-            results.insert(at, kv_pb2.OperationResult(error=to_operation_error(error)))
-        return kv_pb2.BatchResponse(results=results)
+        return kv_pb2.BatchResponse(
+            results=[
+                kv_pb2.OperationResult(error=to_operation_error(refused[at])) if at in refused else results[at]
+                for at in range(len(operations))
+            ]
+        )
 
     def log_allowed(self, method: AccessPolicy, request: Message, caller: Caller) -> int:
         """Write a request to the audit log. Returns the number by which its end is logged."""
@@ -204,6 +205,20 @@ class AccessControl:
         figures = {"method": method.name, "user": user, "peer": peer, "reason": error.message, **counts}
         kind = f"{method.name} {user} {host_of(peer)} {error.reason}"
         self._refusals.log(self._audit, "request_refused", kind, self._clock.now(), **figures)
+
+
+def stand_in(refused: kv_pb2.Operation) -> kv_pb2.Operation:
+    """A placeholder for a refused operation. A batch rejects it, but counts a mutation when it forms its commands.
+
+    The client counts it too, to derive the ids of the commands, and another attempt may be allowed the operation. If
+    the following writes moved to other commands, they would be resolved under wrong ids, or be applied twice (P3).
+    """
+    kind = refused.WhichOneof("kind")
+    if kind is None or kind == "get":
+        return kv_pb2.Operation()
+    asked = getattr(refused, kind)
+    rejected = kv_pb2.SetRequest(key=asked.key, request_id=asked.request_id, anchor=asked.anchor, return_previous=True)
+    return kv_pb2.Operation(set=rejected)
 
 
 def audited_text(request: Message) -> str:

@@ -92,18 +92,6 @@ class ReservedNames:
             del self._known[next(iter(self._known))]
 
 
-def stand_in(refused: kv_pb2.SetRequest) -> kv_pb2.Operation:
-    """A placeholder for a refused Set: a batch rejects it, but counts it when it splits its mutations into commands.
-
-    Another attempt of the batch may be allowed the name. If the following writes then moved to other commands, they
-    would be applied twice (P3).
-    """
-    rejected = kv_pb2.SetRequest(
-        key=refused.key, request_id=refused.request_id, anchor=refused.anchor, return_previous=True
-    )
-    return kv_pb2.Operation(set=rejected)
-
-
 def name_is_reserved(user: Permissions, name: str) -> RingholdError:
     message = (
         f"the index name {format_key(name.encode())} belongs to another user: choose another one, "

@@ -9,7 +9,7 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
+from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.query.leader.local_query import LocalQueries
@@ -165,3 +165,17 @@ async def test_no_write_is_applied_twice_if_a_name_is_refused_in_only_one_attemp
         await pass_time(reserved_names.KEPT_S + 1)
         second = (await call(f"{KV}/Batch", batch)).results
         assert second[-1].set.version == first[-1].set.version
+
+
+@virtual_time
+async def test_a_denied_write_keeps_its_place_in_the_commands_of_a_batch():
+    """The client repeats or resolves the last write as the second command. A denied read has no place."""
+    async with calls_to_a_node() as (_, call, _):
+        batch = await batch_of_two_commands(call)
+        batch.operations[0].delete.key = b"other/{p}"
+        batch.operations.insert(0, kv_pb2.Operation(get={"key": b"other/{p}"}))
+        results = (await call(f"{KV}/Batch", batch)).results
+        assert [each.error.reason for each in results] == ["PERMISSION_DENIED"] * 2 + [""] * MUTATIONS_PER_COMMAND_MAX
+        request_id = command_id(batch.request_id, MUTATIONS_PER_COMMAND_MAX)
+        alone = kv_pb2.BatchRequest(operations=[batch.operations[-1]], request_id=request_id)
+        assert (await call(f"{KV}/Batch", alone)).results[0].set.version == results[-1].set.version
