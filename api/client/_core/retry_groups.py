@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from ..._internal.wire.commands import command_id
+from ..._internal.wire.commands import command_id, is_drawn
 from ..._internal.wire.status import is_logged
-from ...errors import InDoubt, KeyNotFound, Reason, RingholdError
+from ...errors import InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdError
 from ..operations import Get, Operation
 from ..results import Record
 from .retry_state import RETRIED_ERRORS, MutationRetryState, ReadRetryState, without_doubt
@@ -97,7 +97,7 @@ class RetryGroup:
         commands = {at: command_id(self.retries.request_id, number) for number, at in enumerate(self.keys)}
         logged = {commands[at] for at, each in results.items() if proves_payload(each)}
         for position, result in results.items():
-            is_new = position not in self._settled
+            is_new = position not in self._settled or not isinstance(result, RingholdError)
             if is_new and commands[position] in logged and not isinstance(result, RETRIED_ERRORS):
                 self.results[position] = self._with_key(position, result)
                 self._settled.add(position)
@@ -108,11 +108,22 @@ class RetryGroup:
         if retries is None:
             retries = self._own_retries[position] = self._new_retries(position)
         final = retries.record_error(error)
-        if final is not None:
-            self.results[position] = self._with_key(position, final)
-        elif may_be_applied(retries):
-            self.results.pop(position, None)  # an earlier refusal says nothing about this attempt
-        return final is None
+        if final is None:
+            if may_be_applied(retries):
+                self.results.pop(position, None)  # what was denied earlier may have been allowed in this attempt
+            return True
+        if final.reason == Reason.REQUEST_ID_REUSED and may_be_applied(retries) and self._has_private_id:
+            # An earlier attempt was logged with other operations, because a permission has changed meanwhile.
+            final = retries.deadline_error()
+        self.results[position] = self._with_key(position, final)
+        if isinstance(final, InvalidRequest):  # it is invalid in every attempt
+            self._settled.add(position)
+        return False
+
+    @property
+    def _has_private_id(self) -> bool:
+        """Whether several mutations share a generated request id, which no other batch can have used."""
+        return len(self.keys) > 1 and isinstance(self.retries, MutationRetryState) and is_drawn(self.retries.request_id)
 
     def _new_retries(self, position: int) -> ReadRetryState | MutationRetryState:
         if isinstance(self.retries, ReadRetryState):

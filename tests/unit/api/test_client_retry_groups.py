@@ -1,13 +1,14 @@
 """Writes that a batch retries together each end with an error that is true of them."""
 
 from itertools import product
+from random import Random
 
 import pytest
 from support.client_core import error
 
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client._core.retry_groups import RetryGroup
-from ringhold.api.client._core.retry_state import MutationRetryState
+from ringhold.api.client._core.retry_state import MutationRetryState, draw_request_id
 from ringhold.api.errors import error_for
 
 LOST = ("CONNECTION_LOST", "CONNECTION_LOST")
@@ -15,7 +16,7 @@ SAME_COMMAND, NEXT_COMMAND = 1, MUTATIONS_PER_COMMAND_MAX
 
 
 def new_group(size):
-    retries = MutationRetryState(bytes(16), b"0")
+    retries = MutationRetryState(draw_request_id(Random(1)), b"0")
     retries.set_anchor(7_000)
     return RetryGroup(retries, partition=3, keys={position: b"%d" % position for position in range(size)})
 
@@ -54,8 +55,10 @@ def reasons(results):
         # The logged command lacks the invalid write. Resolving it would return the result of the other one.
         ([LOST, (5, "VALUE_TOO_LARGE")], (5, "VALUE_TOO_LARGE")),
         ([LOST, ("DUPLICATE_VALUE", "VALUE_TOO_LARGE")], ("DUPLICATE_VALUE", "VALUE_TOO_LARGE")),
-        # Here the logged command is another one, so it may have had the write.
-        ([LOST, ("REQUEST_ID_REUSED", "PERMISSION_DENIED")], ("REQUEST_ID_REUSED", "IN_DOUBT")),
+        ([("NO_QUORUM", "VALUE_TOO_LARGE"), LOST], ("IN_DOUBT", "VALUE_TOO_LARGE")),
+        # A permission was revoked after the first attempt, whose command is logged with both writes.
+        ([LOST, ("REQUEST_ID_REUSED", "PERMISSION_DENIED")], ("IN_DOUBT", "IN_DOUBT")),
+        ([("REQUEST_ID_REUSED", "REQUEST_ID_REUSED")], ("REQUEST_ID_REUSED", "REQUEST_ID_REUSED")),
     ],
 )
 def test_writes_of_one_command(attempts, expected):
