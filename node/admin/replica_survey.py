@@ -56,8 +56,11 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
 
 
 def lacks_working_voter(replica: Replica[PendingCommand], now: float) -> bool:
-    voters = replica.configuration.voting_nodes
-    return any(replica.standing_of(node, now) is not Standing.WORKING for node in voters)
+    """Whether a voter is not working, or a lost one's replacement does not vote yet."""
+    configuration = replica.configuration
+    replacements = [learner.node_id for learner in configuration.learners if learner.loss_generation]
+    needed = (*configuration.voting_nodes, *replacements)
+    return any(replica.standing_of(node, now) is not Standing.WORKING for node in needed)
 
 
 def knows_leader(replica: Replica[PendingCommand], now: float) -> bool:
