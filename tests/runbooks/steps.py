@@ -85,9 +85,12 @@ def back_up(site: Site) -> None:
 
 
 def restart(site: Site) -> None:
+    site.follow("scale.md", "Change a setting on all nodes")
     site.follow("scale.md", "Rolling restart")
     assert all("service exited with 0" in host.journal for host in site.hosts[:3])
     assert all(each.reachable for each in site.members().values())
+    with site.client("root") as client:
+        assert [each.slow_request_s for each in client.admin.activity().nodes] == [0.25] * 3
 
 
 def add(site: Site) -> None:
