@@ -234,7 +234,7 @@ class Patch(Conditional):
         given = self.append, self.add_missing, self.remove, self.remove_where, self.minimum, self.maximum
         if given.count(None) < len(given) or self.keep_ttl is not True:
             return True
-        return str in map(type, (self.add or {}).values())
+        return any(isinstance(amount, str) for amount in (self.add or {}).values())
 
     def _fill_edits(self, edits: kv_pb2.Edits) -> None:
         from .._internal.documents.edit_arguments import (  # an application without edits starts faster

@@ -6,12 +6,14 @@ A float holds about 16 digits, and Python's times hold microseconds. All values 
 import re
 from collections.abc import Hashable
 from contextlib import suppress
-from datetime import datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 from msgspec import Raw
+
+from ..subclasses import Exact
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 _NANOSECONDS = re.compile(r"(?<=\.[0-9]{6})[0-9]+")
@@ -78,7 +80,7 @@ def _value(scalar: Any) -> Hashable:
     text = _text(scalar)
     if _NUMBER.fullmatch(text):
         return Decimal(text)
-    for kind in datetime, time, timedelta:
+    for kind in Exact.datetime, time, timedelta:
         with suppress(ValueError):
             return msgspec.convert(text, kind)
     return None

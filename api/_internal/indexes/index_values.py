@@ -24,6 +24,7 @@ from uuid import UUID
 
 from ...errors import InvalidRequest, Reason
 from ..arguments import Text, python_scalar, to_bytes, wrong_type
+from ..subclasses import base_value
 
 IndexValue: TypeAlias = Text | int | float | Decimal | date | UUID
 """A value in an index. This includes bool, which is an int, and datetime, which is a date."""
@@ -94,10 +95,10 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
         case int() | float() | Decimal():
             return bytes((IndexValueType.NUMBER,)) + _encode_number(_decimal_of(value, name), name)
         case datetime():  # here and for a date, the bias makes the count unsigned
-            microseconds = (_in_utc(value, name) - FIRST_MOMENT) // MICROSECOND
+            microseconds = (_in_utc(base_value(value), name) - FIRST_MOMENT) // MICROSECOND
             return bytes((IndexValueType.DATETIME,)) + (microseconds + 2**63).to_bytes(8)
         case date():
-            return bytes((IndexValueType.DATE,)) + ((value - FIRST_DAY).days + 2**31).to_bytes(4)
+            return bytes((IndexValueType.DATE,)) + ((value.toordinal() - FIRST_DAY.toordinal()) + 2**31).to_bytes(4)
         case UUID():
             return bytes((IndexValueType.UUID,)) + value.bytes
         case tuple() if value and value[0] is not None and not any(isinstance(field, tuple) for field in value):

@@ -20,6 +20,7 @@ from ..._internal.aggregates.results import Aggregate, report_of
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import PathStep, parse_zone
 from ..._internal.indexes.time_zones import TimeZone
+from ..._internal.subclasses import Exact
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import Reason, error_for
 from ..results import Record
@@ -50,7 +51,7 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
     described = descriptor_at(model, names_of(path))
     field = ModelIndexField(model=model, path=path, zone=zone or described.zone, is_caseless=bool(caseless))
     kinds = [plain for kind in described.kinds for plain in literal_types(kind)]
-    is_period_of_time = bool(period) and kinds == [datetime]  # an index does not convert a NaiveDatetime
+    is_period_of_time = bool(period) and kinds == [Exact.datetime]  # an index does not convert a NaiveDatetime
     conversion = Conversion.DATETIME if is_period_of_time else field.stored.conversion
     problem = ""
     if any(each.is_array for each in described.steps):
@@ -173,7 +174,7 @@ def may_be_number(kind: Any) -> bool:
 def loader_of(operator: str, field: FieldDescriptor) -> Load:
     """Returns the function that gives a result the field's type. A sum of floats is exact until it rounds it."""
     kinds = [plain for kind in field.kinds for plain in literal_types(kind)]
-    is_naive = kinds == [datetime] and field.order_conversion is None
+    is_naive = kinds == [Exact.datetime] and field.order_conversion is None
     if is_naive or (len(kinds) == 1 and is_opaque(kinds[0])):
         return partial(loaded_as, kinds[0], within=field.within)
     if operator not in ("$sum", AVERAGE) and any(is_subclass(each, Enum) for each in kinds):

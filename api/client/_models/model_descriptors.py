@@ -26,6 +26,7 @@ from ..._internal.filters.parsing import parse_field_path
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone, are_alike
+from ..._internal.subclasses import Exact
 from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
 from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
 from .model_computed import stored_computed
@@ -71,7 +72,7 @@ PATHS_CACHED_MAX = 4_096
 EMPTY_FACTORIES = (list, set, frozenset, tuple, dict)
 
 _MOMENTS = [
-    datetime.fromisoformat(f"{each}:00Z")
+    Exact.datetime.fromisoformat(f"{each}:00Z")
     for each in ("1999-12-31T00", "2026-02-09T09", "2026-02-09T13", "2026-10-01T00")
 ]
 SAMPLES: dict[type, Sequence[Any]] = {
@@ -80,8 +81,8 @@ SAMPLES: dict[type, Sequence[Any]] = {
     float: (0.0, 9.5, 20.0, 100.25),
     Decimal: tuple(map(Decimal, ("0", "9.50", "20", "100.25"))),
     str: ("0z", "a", "ab", "az", "b", "z0", "é"),
-    datetime: _MOMENTS,
-    date: sorted({each.date() for each in _MOMENTS}),
+    Exact.datetime: _MOMENTS,
+    Exact.date: sorted({each.date() for each in _MOMENTS}),
     time: (time(0), time(9), time(13)),
     timedelta: (timedelta(seconds=9), timedelta(seconds=58), timedelta(seconds=100), timedelta(days=2)),
     UUID: (UUID(int=9), UUID(int=2**64), UUID(int=2**127)),
@@ -200,7 +201,9 @@ class FieldDescriptor:
         self._last = choices[-1]  # those for its last name
         declared_kinds = [kind for each in self._last for kind in kinds_of(each)]
         self._is_naive = any(getattr(each, "__name__", "") == "NaiveDatetime" for each in declared_kinds)
-        self.kinds = [datetime if getattr(each, "__name__", "") == "NaiveDatetime" else each for each in declared_kinds]
+        self.kinds = [
+            Exact.datetime if getattr(each, "__name__", "") == "NaiveDatetime" else each for each in declared_kinds
+        ]
         self.classes = {it if isinstance(it, type) else type(it) for kind in self.kinds for it in choices_of(kind)}
         """The classes of the values, also for an enum or a literal."""
         self.has_serializer = any(map(has_serializer, self._fields))
@@ -360,8 +363,8 @@ class FieldDescriptor:
             return self._all_numbers()
         by_kind: dict[type, Written] = {
             bool: {"$in": [False, True]},
-            datetime: {"$gte": {"$date": "0001-01-03T00:00:00Z", **({"$zone": self.zone} if self.zone else {})}},
-            date: {"$gte": {"$date": "0001-01-01"}},
+            Exact.datetime: {"$gte": {"$date": "0001-01-03T00:00:00Z", **({"$zone": self.zone} if self.zone else {})}},
+            Exact.date: {"$gte": {"$date": "0001-01-01"}},
             UUID: {"$gte": {"$uuid": str(UUID(int=0))}},
         }
         return by_kind.get(kind)
@@ -432,7 +435,7 @@ class FieldDescriptor:
 
     def has_other_zone_than(self, zone: TimeZone | None) -> bool:
         """Whether the nodes would misread stored naive times, because they apply the call's `zone` to records too."""
-        return bool(self.zone and zone and datetime in self.kinds and not are_alike(zone, parse_zone(self.zone)))
+        return bool(self.zone and zone and Exact.datetime in self.kinds and not are_alike(zone, parse_zone(self.zone)))
 
     def is_split(self, stored: str) -> bool:
         """Whether a string loads as a list of parts, and not as a list with that one element."""
@@ -454,14 +457,18 @@ class FieldDescriptor:
         """The conversion that an index needs to order the values. Dates and UUIDs are in order as strings."""
         if Decimal in self.classes:
             return Conversion.NUMBER
-        is_moment = self.kinds == [datetime] and not (self.has_timestamps or self._is_naive)
+        is_moment = self.kinds == [Exact.datetime] and not (self.has_timestamps or self._is_naive)
         return Conversion.DATETIME if is_moment else None
 
     @cached_property
     def keeps_order(self) -> bool:
         """Whether an index with `order_conversion` has what the model writes in the order of the values."""
         if not self.is_written_by_code and not any(map(is_opaque, self.kinds)):
-            return len(self.classes) == 1 or self.classes <= {*NUMBERS} or self.classes.isdisjoint({datetime, Decimal})
+            return (
+                len(self.classes) == 1
+                or self.classes <= {*NUMBERS}
+                or self.classes.isdisjoint({Exact.datetime, Decimal})
+            )
         if not self.samples:
             return all(each.__name__.endswith(("Url", "EmailStr")) or each in (str, *NUMBERS) for each in self.classes)
         written = [self.written(each) for each in self.samples]
@@ -546,7 +553,7 @@ def _is_compared_alike(default: Any, field: ModelField) -> bool:
     if isinstance(default, float):
         return math.isfinite(default)
     if type(default) is str:
-        return not any(each in (*NUMBERS, date, datetime, UUID) for each in kinds_of(field))
+        return not any(each in (*NUMBERS, Exact.date, Exact.datetime, UUID) for each in kinds_of(field))
     return not members(default)
 
 

@@ -12,6 +12,7 @@ import msgspec
 from ..._internal.documents.edit_arguments import LIST_KINDS
 from ..._internal.documents.edits import EditKind
 from ..._internal.documents.json_values import encode_json
+from ..._internal.subclasses import Exact
 from ..._internal.values.paths import names_of
 from .model_conditions import ObjectTests
 from .model_descriptors import descriptor_at
@@ -137,7 +138,7 @@ class ModelEdit:
             return None
         if annotation is Decimal:
             return b'{"$numberDecimal":%b}' % text if self._meant.is_finite() else None
-        if annotation is date or (annotation is datetime and self._meant.utcoffset() is not None):
+        if annotation is Exact.date or (annotation is Exact.datetime and self._meant.utcoffset() is not None):
             return b'{"$date":%b}' % text
         is_number = annotation in (int, float) and abs(self._meant) <= AMOUNT_MAX
         return text if is_number or self._loads_as_stored(annotation) else None

@@ -31,12 +31,12 @@ from .model_conditions import (
 from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
 from .model_operands import in_declared_zone, meant_in_filter, stored_operand, untyped
 from .model_paths import as_declared
-from .models import ModelMismatch
+from .models import ModelMismatch, encoded_by_hook
 
 BOUNDS = frozenset(ORDERS)
 OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 
-_encode = msgspec.json.Encoder(decimal_format="number").encode
+_encode = msgspec.json.Encoder(decimal_format="number", enc_hook=encoded_by_hook).encode
 
 
 def stored_filter(model: type, given: Filter) -> str:

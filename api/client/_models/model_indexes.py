@@ -12,7 +12,7 @@ from uuid import UUID
 import msgspec
 
 from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import check_bool, check_str, python_scalar
+from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import (
     FIRST_RULES,
@@ -27,6 +27,7 @@ from ..._internal.indexes.index_definitions import (
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
 from ..._internal.pickles import loads_earlier_pickles
+from ..._internal.subclasses import Exact, base_value
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
@@ -58,8 +59,8 @@ CONVERSIONS = {datetime: Conversion.DATETIME, date: Conversion.DATE, UUID: Conve
 """A datetime is also a date, so it is first."""
 
 PYDANTIC_TIMES = {
-    **dict.fromkeys(("AwareDatetime", "PastDatetime", "FutureDatetime"), datetime),
-    **dict.fromkeys(("PastDate", "FutureDate"), date),
+    **dict.fromkeys(("AwareDatetime", "PastDatetime", "FutureDatetime"), Exact.datetime),
+    **dict.fromkeys(("PastDate", "FutureDate"), Exact.date),
 }
 """These classes of pydantic are no subclasses of what they stand for."""
 
@@ -223,7 +224,7 @@ class ModelIndexField:
             raise self._error(f"can't be {given!r}, which has no form in JSON") from None
 
     def _index_value(self, value: Any) -> Any:
-        if (value := python_scalar(value)) is None:
+        if (value := base_value(value, self._kinds)) is None:
             return None
         if isinstance(value, str) and self._has_wrapper and self.written.is_typed and not self.written.zone:
             return value  # the nodes convert it, unless the index is still that of version 0.4.0, which has strings

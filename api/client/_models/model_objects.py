@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
 from enum import Enum
+from functools import partial
 from typing import Any, TypeAlias
 
 import msgspec
 
+from ..._internal.subclasses import base_values
 from .model_annotations import decoded_class, of_model
 from .models import (
     ModelField,
@@ -278,7 +280,11 @@ def argument_name(field: ModelField) -> str:
 def converted_by_msgspec(value: object, annotation: Any) -> Any:
     if value is msgspec.UNSET:
         return value
-    return msgspec.convert(to_microseconds(value, annotation), annotation, str_keys=True, dec_hook=converted_by_hook)
+    convert = partial(msgspec.convert, type=annotation, str_keys=True, dec_hook=converted_by_hook)
+    try:
+        return convert(to_microseconds(value, annotation))
+    except msgspec.ValidationError:  # only now, because the annotation may ask for the subclass
+        return convert(to_microseconds(base_values(value), annotation))
 
 
 def converted_by_hook(kind: Any, value: object) -> Any:

@@ -23,6 +23,7 @@ from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_f
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone
+from ..._internal.subclasses import Exact, base_value, is_day
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
@@ -55,7 +56,7 @@ def meant_in_filter(field: FieldDescriptor, relation: str, given: Any) -> Any:
     meant = meant_prefix(field, given) if relation == "$prefix" else meant_by(field, given)
     if isinstance(meant, Serialized):
         return meant
-    form = form_of(field, relation, given)
+    form = form_of(field, relation, base_value(given))
     return meant if form is Form.OBJECT else Serialized(untyped(given), form)
 
 
@@ -70,7 +71,7 @@ def meant_by(field: FieldDescriptor, given: Any) -> Any:
 
 
 def _typed(field: FieldDescriptor, given: Any) -> Any:
-    value = given.value if isinstance(given, Enum) else given
+    value = given.value if isinstance(given, Enum) else base_value(given, field.kinds)
     if value is None:
         return None
     if field.is_untyped:
@@ -80,8 +81,8 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
     if (isinstance(value, list | tuple) and field.may_be_array) or (isinstance(value, AbstractSet) and field.is_set):
         return [_typed(field, each) for each in value]
     value = _parsed(field, value)
-    is_day = type(value) is date and datetime in field.kinds and not field.has_timestamps
-    if not is_day and not any(_is_of(kind, value) for kind in field.kinds):
+    is_whole_day = is_day(value) and Exact.datetime in field.kinds and not field.has_timestamps
+    if not is_whole_day and not any(_is_of(kind, value) for kind in field.kinds):
         if any(map(has_many_forms, field.kinds)):
             raise field.error("is an object: give one of its class, or compare its fields")
         expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in field.kinds)
@@ -219,11 +220,13 @@ def stored_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool = False
     if not field.is_written_by_code or field.is_untyped:
         return usual
     is_one_value = not (is_bound or isinstance(meant, Notation | list))
-    is_day = type(meant) is date and datetime in field.kinds
-    if all(_is_written_as_usual(field, each) for each in ([meant] if is_one_value and not is_day else field.samples)):
+    is_whole_day = is_day(meant) and Exact.datetime in field.kinds
+    if all(
+        _is_written_as_usual(field, each) for each in ([meant] if is_one_value and not is_whole_day else field.samples)
+    ):
         return usual
     # Equal Decimals and equal datetimes have many spellings, and a serializer may keep them apart.
-    if is_one_value and field.classes.isdisjoint({Decimal, datetime}):
+    if is_one_value and field.classes.isdisjoint({Decimal, Exact.datetime}):
         written = field.written(meant)
         if meant is not None and isinstance(written, str | int | Decimal):
             return written
@@ -290,7 +293,7 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
     value = meant.written if isinstance(meant, Notation) else meant
     if isinstance(meant, Notation) and isinstance(value, dict) and not value.keys().isdisjoint(EXTENDED_JSON):
         value = ConditionParser().operand(value).value
-    if isinstance(value, date) and field.kinds == [date] and field.within is not None:
+    if isinstance(value, date) and field.kinds == [Exact.date] and field.within is not None:
         return _midnights_near(field, value)
     if isinstance(value, date):
         return misjudged_times(field, meant)
@@ -308,7 +311,7 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
 
 def on_the_clock(field: FieldDescriptor, meant: Any) -> tuple[TimeZone | None, date | None]:
     """The zone of the stored times without an offset, and the `clock_time` of an operand that is in that zone too."""
-    if datetime not in field.kinds:
+    if Exact.datetime not in field.kinds:
         return None, None
     if not (isinstance(meant, Notation) and isinstance(meant.written, dict) and "$date" in meant.written):
         return parse_zone(field.zone) if field.zone else None, clock_time(meant)

@@ -22,6 +22,7 @@ from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
+from ..._internal.subclasses import is_day
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.wire import CheckedFilter
@@ -223,8 +224,8 @@ class ModelFilter:
             for field, meant in operands:
                 if is_form_unknown(field, meant):
                     warn_of_entries(field, [meant])
-                is_day = type(on_the_clock(field, meant)[1]) is date
-                if (is_day or not is_equality) and misjudged_times(field, meant):
+                is_whole_day = is_day(on_the_clock(field, meant)[1])
+                if (is_whole_day or not is_equality) and misjudged_times(field, meant):
                     warn_of_bound(field.label)
         if doubts == [] or served == operators_of(condition):
             counts_exactly = doubts == [] or _equals_usual_values(condition, operands)

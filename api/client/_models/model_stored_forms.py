@@ -16,13 +16,14 @@ validators and the serializer on one value, and give MISSING if they can't. See 
 
 import math
 from collections.abc import Mapping
-from datetime import date, datetime
+from datetime import date
 from decimal import ROUND_UP, Decimal
 from enum import Enum
 from typing import Any
 from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser
+from ..._internal.subclasses import Exact
 from ..._internal.values.comparisons import as_number
 from ..._internal.values.paths import MISSING
 from .model_descriptors import FieldDescriptor
@@ -55,7 +56,7 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
         if given is not None and given != value and field.has_other_unit:
             given = float(value)
     if type(given) is str and field.has_serializer and all(issubclass(each, SPELLED) for each in field.classes):
-        stored = Form.STORED if field.classes.isdisjoint({datetime, Decimal}) else Form.LOOKALIKE
+        stored = Form.STORED if field.classes.isdisjoint({Exact.datetime, Decimal}) else Form.LOOKALIKE
         return stored if _is_spelled_as_written(field, relation, given) else Form.OBJECT
     if not field.is_recoded:  # a plain number stays one, so that an index without :number serves
         is_number = type(given) in (int, float) and field.kinds == [Decimal] and as_number(field.written(1)) == 1

@@ -5,7 +5,7 @@ storing, whatever else the record has. Anything that is not listed here is patch
 """
 
 from collections.abc import Sequence
-from datetime import date, datetime, time, timedelta
+from datetime import time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
@@ -15,12 +15,14 @@ from uuid import UUID
 
 import msgspec
 
+from ..._internal.subclasses import Exact
 from .model_objects import converted_by_msgspec, is_same
 from .models import (
     MODELS_CACHED_MAX,
     ModelField,
     annotation_parts,
     decoded_by_hook,
+    encoded_by_hook,
     is_model,
     is_pydantic,
     is_pydantic_dataclass,
@@ -31,7 +33,7 @@ from .models import (
 from .object_copies import detached
 
 TYPES = (
-    *(str, int, float, bool, bytes, Decimal, UUID, date, datetime, time, timedelta),
+    *(str, int, float, bool, bytes, Decimal, UUID, Exact.date, Exact.datetime, time, timedelta),
     *(list, tuple, set, frozenset, dict, Literal, Any, NoneType, msgspec.UnsetType),
 )
 PYDANTIC_TYPES = frozenset({"AwareDatetime", "NaiveDatetime", "AnyUrl", "AnyHttpUrl", "HttpUrl", "EmailStr"})
@@ -196,7 +198,7 @@ def adapter_of(model: Any, name: str) -> Any:
 def json_form(value: object, within: Any) -> Any:
     """What is written for a value in a field without a serializer, `within` a pydantic model or None."""
     if within is None:
-        return msgspec.to_builtins(value)
+        return msgspec.to_builtins(value, enc_hook=encoded_by_hook)
     return adapter_of_kind(within, Any).dump_python([value], mode="json", warnings=False)[0]
 
 
