@@ -3,6 +3,9 @@
 gRPC survives a fork only if no thread is inside it. So a fork waits until all *attempts* (single tries of a call) have
 ended or are cancelled, and new ones wait. The child has copies of its parent's channels, but not the threads that serve
 them: using, closing or freeing one could wait forever. So it leaks them, and opens its own.
+
+OpenSSL and the resolver have locks too, which a child would inherit as taken. The clients' own threads therefore
+*postpone* forks while they may hold one.
 """
 
 import atexit
@@ -11,7 +14,9 @@ import gc
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from math import inf
 from typing import Protocol, TypeAlias
 from weakref import WeakSet
 
@@ -25,6 +30,9 @@ FORK_DELAY_S_MAX = 10.0
 
 CANCELLATION_S = 0.05
 """The time that grpc.aio gets to end a cancelled call, which it does not report. It usually needs less than 1 ms."""
+
+UNSEEN_STEP_S = 0.05
+"""The time that a thread gets for a step whose end nothing reports. It usually needs less than 1 ms."""
 
 POLL_INTERVAL_S = 0.001
 """Forks and attempts both poll: a signal handler that interrupts a lock's holder could wait for it forever."""
@@ -62,6 +70,8 @@ class ForkGuard:
         """Set when channels of grpc.aio were dropped. Its thread ends only when the last one is freed."""
         self._attempts: list[Attempt] = []
         self._forking: set[int] = set()  # the threads that are forking now
+        self._postponing: set[int] = set()  # the threads that are inside `postponed`
+        self._postponed_until = -inf
         self._has_used_grpc = False
         self._is_idle = False  # whether `_prepare` has seen the attempts of all other threads end
         self._has_async_thread = False
@@ -106,6 +116,28 @@ class ForkGuard:
         if attempt in self._attempts:
             self._attempts.remove(attempt)
 
+    @contextmanager
+    def postponed(self) -> Iterator[None]:
+        """Keeps forks out of a block, which must not wait for the network, nor run inside an attempt or another block.
+
+        Unlike an attempt, it leaves gRPC usable in a child that has bypassed Python's hooks.
+        """
+        thread = threading.get_ident()
+        try:
+            self._postponing.add(thread)
+            while self._forking:  # registered first, so that no fork misses it
+                self._postponing.discard(thread)
+                self.wait()
+                self._postponing.add(thread)
+            yield
+        finally:
+            self._postponing.discard(thread)
+
+    def postpone_briefly(self) -> None:
+        """Keeps forks out of this thread's next moment, such as its own end."""
+        with self.postponed():
+            self._postponed_until = now_s() + UNSEEN_STEP_S
+
     def check(self, *, is_blocking: bool) -> None:
         """Raises RuntimeError if a fork has left gRPC unusable in this process."""
         if problem := self._problem or ("" if is_blocking else self._async_problem):
@@ -126,6 +158,7 @@ class ForkGuard:
         if self._has_async_thread or has_async_thread():
             self._async_problem = "its parent had an AsyncClient connected. Close that before the fork, use Client here"
         self._attempts, self._forking, self._is_idle = [], set(), False
+        self._postponing, self._postponed_until = set(), -inf
         self.loops, self.loop_threads = WeakSet(), set()
         self.pid = os.getpid()
 
@@ -147,6 +180,8 @@ class ForkGuard:
                     cancel()
             time.sleep(POLL_INTERVAL_S)
         self._is_idle = not attempts
+        while (self._postponing or now_s() < self._postponed_until) and now_s() - began_at < FORK_DELAY_S_MAX:
+            time.sleep(POLL_INTERVAL_S)
 
     def _resume(self) -> None:
         self._is_idle = self._is_idle and len(self._forking) > 1

@@ -10,6 +10,7 @@ from typing import Any
 
 import grpc
 
+from ..._internal.wire.dialer import LOOKUPS_MAX
 from .._transport.channels import Stubs
 
 THREADS_FOR_OTHERS = 10
@@ -30,9 +31,12 @@ def check_streams_work() -> None:
 
 
 def prepare_for_channel(channels: int) -> None:
-    """Grows gevent's thread pool before a channel is opened. gRPC takes one thread for each channel with calls."""
+    """Grows gevent's thread pool before a channel is opened.
+
+    gRPC takes one thread for each channel with calls, and so does each lookup of a node's name.
+    """
     threads = sys.modules["gevent"].get_hub().threadpool
-    threads.maxsize = max(threads.maxsize, THREADS_FOR_OTHERS + channels)
+    threads.maxsize = max(threads.maxsize, THREADS_FOR_OTHERS + LOOKUPS_MAX + channels)
     _turn_on_support()
 
 

@@ -5,25 +5,23 @@ costs a call nothing. Every change is a single operation on a list or a dictiona
 no lock. See docs/internals/network.md, "Direct connections".
 """
 
-import _thread
-import codecs
 import os
 import ssl
-import sys
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
 from weakref import ref
 
 from ..._internal.backoff import longest_pause_s
 from ..._internal.wire.addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
+from ..._internal.wire.dialer import Dialer, start_dialing
 from ..._internal.wire.frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
-from ...errors import InvalidRequest
 from .._core.config import ClientConfig
 from .._core.routing import KnownNode, Routing
 from .channels import now_s
 from .direct_socket import DirectSocket, open_direct
-from .tls import ClientTls, make_context
+from .tls import ClientTls
 
 SWITCH = "RINGHOLD_DIRECT"
 
@@ -45,7 +43,7 @@ class NodeSockets:
 
     idle: list[DirectSocket] = field(default_factory=list)
     opened: list[ref[DirectSocket]] = field(default_factory=list)
-    opener: dict[None, object] = field(default_factory=dict)
+    opener: dict[None, Dialer] = field(default_factory=dict)
     failures: int = 0
     paused_until: float = -inf
 
@@ -76,7 +74,6 @@ class DirectPool:
         self._config = config
         self._routing = routing
         self._tls = tls
-        self._context = tls.context if tls else None
         self._by_address: dict[str, NodeSockets] = {}
         self._pid = os.getpid()
 
@@ -125,6 +122,8 @@ class DirectPool:
         """Opens no more connections, and closes those that are not in use."""
         self.is_open = False
         for sockets in self._by_address.copy().values():
+            if (dialer := sockets.opener.get(None)) is not None:
+                dialer.interrupt()
             sockets.close_idle()
 
     def close(self) -> None:
@@ -140,38 +139,32 @@ class DirectPool:
                 sockets.close_idle()
 
     def _start_opening(self, address: str, sockets: NodeSockets) -> None:
-        node, claim = self._routing.nodes.get(address), object()
-        if node is None or not node.http_address or not self.is_open or sys.is_finalizing():
+        node, dialer = self._routing.nodes.get(address), Dialer(self._config.connect_timeout_s)
+        if node is None or not node.http_address or not self.is_open:
             return
-        # `socket` imports this at its first use. After a fork during an import in the new thread, the child would wait
-        # forever for the lock of that module, in each of its own connections.
-        codecs.lookup("idna")
-        if sockets.opener.setdefault(None, claim) is not claim:  # an atomic test-and-set: another thread won
+        if sockets.opener.setdefault(None, dialer) is not dialer:  # an atomic test-and-set: another thread won
             return
         is_started = False
         try:
-            # `threading` would wait for the start, takes locks, and fails in a greenlet that a fork has copied.
-            _thread.start_new_thread(self._open, (address, node, sockets))
-            is_started = True
-        except RuntimeError:  # there are too many threads, or the interpreter is ending
-            sockets.record_failure()
+            opening = partial(self._open, dialer, address, node, sockets)
+            is_started = start_dialing(opening, uses_tls=self._tls is not None)
         finally:
             if not is_started:
+                sockets.record_failure()
                 sockets.opener.clear()
 
-    def _open(self, address: str, node: KnownNode, sockets: NodeSockets) -> None:
+    def _open(self, dialer: Dialer, address: str, node: KnownNode, sockets: NodeSockets) -> None:
         """Opens a connection, checking the same host name as gRPC does. After a failure it rereads the TLS files."""
-        config = self._config
         try:
             named, ip = split_ip(address)
             host, targets = parse_address(named)[0], direct_addresses(named, node.http_address)
             if ip:
                 targets[0] = (ip, targets[0][1])
             if self._tls is not None and sockets.failures:
-                self._context = make_context(self._tls.files)
-            tls = None if self._context is None else (self._context, host)
-            opened = open_at_any(targets, node, tls, config)
-        except (OSError, InvalidFrame, InvalidAddress, InvalidRequest, UnicodeError):
+                self._tls = self._tls.renewed()
+            tls = None if self._tls is None else (self._tls.context, host)
+            opened = open_at_any(dialer, targets, node, tls, self._config.message_bytes_max)
+        except (OSError, InvalidFrame, InvalidAddress, UnicodeError):
             sockets.record_failure()
         else:
             if self._pid == os.getpid():  # else this is a greenlet that a fork has copied
@@ -182,14 +175,14 @@ class DirectPool:
 
 
 def open_at_any(
-    targets: list[Address], node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, config: ClientConfig
+    dialer: Dialer, targets: list[Address], node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, bytes_max: int
 ) -> DirectSocket:
     """Connects to the first address that works. Raises the error of the last one."""
     *first, last = targets
     for target in first:
         with suppress(OSError, InvalidFrame):
-            return open_direct(target, node, tls, config.connect_timeout_s, config.message_bytes_max)
-    return open_direct(last, node, tls, config.connect_timeout_s, config.message_bytes_max)
+            return open_direct(dialer, target, node, tls, bytes_max)
+    return open_direct(dialer, last, node, tls, bytes_max)
 
 
 def direct_addresses(grpc_address: str, http_address: str) -> list[Address]:

@@ -4,7 +4,7 @@ import select
 import socket
 import ssl
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing
 from math import ceil
 from typing import Any
 from weakref import finalize
@@ -14,6 +14,7 @@ from google.rpc.status_pb2 import Status
 
 from ..._internal.host.forks import FORKS
 from ..._internal.wire.addresses import Address
+from ..._internal.wire.dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 from ..._internal.wire.frames import (
     HEAD,
     PONG,
@@ -21,7 +22,6 @@ from ..._internal.wire.frames import (
     REQUEST,
     RESPONSE,
     TIMEOUT_MS_MAX,
-    Frame,
     FrameReader,
     InvalidFrame,
     NodeHello,
@@ -35,9 +35,6 @@ from .._core.calls import AttemptFailed, Event, ResponseReceived
 from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s
 
-READ_BYTES = 64 * KIB
-"""The size of a read. It exceeds a TLS record, so that OpenSSL buffers nothing that a poll would miss."""
-
 HELLO_BYTES_MAX = 64 * KIB
 RESPONSE_BYTES_MAX = 64 * MIB
 """A larger frame ends the connection, unless the configuration allows such messages."""
@@ -48,11 +45,11 @@ WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 class DirectSocket:
     """A connection to a node. One thread uses it at a time; `interrupt` is for the others."""
 
-    def __init__(self, connected: socket.socket, message_bytes_max: int) -> None:
+    def __init__(self, connected: socket.socket, reader: FrameReader, message_bytes_max: int) -> None:
         connected.setblocking(False)
         self.descriptor = connected.fileno()
         self.is_encrypted = hasattr(connected, "cipher")  # gevent has an SSLSocket of its own
-        self.reader = FrameReader(HELLO_BYTES_MAX)
+        self.reader = reader
         self.methods: Mapping[type, tuple[int, Any]] = {}
         """The number of each method and the parser of its response, by request type."""
         self.request_bytes_max = self.calls_max = 0
@@ -145,17 +142,11 @@ class DirectSocket:
 
     def wait_writable(self, seconds: float) -> None:
         """Waits at most `seconds` until the socket can be written to. Raises OSError."""
-        if self._poll is None:
-            select.select([], [self.descriptor], [], seconds)
-        else:
-            poll = select.poll()
-            poll.register(self.descriptor, select.POLLOUT)
-            poll.poll(seconds * 1000)
+        wait_for_socket(self.descriptor, seconds, for_writing=True)
 
     def interrupt(self) -> None:
         """Ends the connection, and so the wait of the thread that uses it. That thread closes it."""
-        with suppress(OSError):
-            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # that of SSLSocket would go on without TLS
+        shut_down(self._socket)
 
     def close(self) -> None:
         self.is_closed = True
@@ -164,42 +155,32 @@ class DirectSocket:
 
 
 def open_direct(
-    address: Address, node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, timeout_s: float, message_bytes_max: int
+    dialer: Dialer, address: Address, node: KnownNode, tls: tuple[ssl.SSLContext, str] | None, message_bytes_max: int
 ) -> DirectSocket:
     """Connects to `node`, and blocks meanwhile. `tls` has the host for which its certificate must be valid.
 
     The other end learns nothing, and must name the cluster and the node by itself. Raises OSError and InvalidFrame.
     """
-    deadline = now_s() + timeout_s
-    connected = socket.create_connection(address, timeout_s)
-    try:
-        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    with closing(dialer):
+        dialer.connect_to_host(*address)
+        dialer.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
-            connected = tls[0].wrap_socket(connected, server_hostname=tls[1])
-        connected.sendall(PREAMBLE)
-    except OSError:
-        connected.close()
-        raise
-    opened = DirectSocket(connected, message_bytes_max)
-    try:
-        hello = decode_hello(first_frame(opened, deadline))
+            dialer.start_tls(*tls)
+        dialer.send(PREAMBLE)
+
+        reader, deadline = FrameReader(HELLO_BYTES_MAX), now_s() + dialer.timeout_s
+        while (frame := reader.take()) is None:
+            if now_s() >= deadline:
+                raise TimeoutError("no hello came in time")
+            if not (received := dialer.receive()):
+                raise ConnectionResetError("the node has closed it")
+            reader.feed(received)
+        hello = decode_hello(frame)
         if (hello.cluster_id, hello.node_id) != (node.cluster_id, node.node_id):
             raise InvalidFrame("another node has this address")
-    except (OSError, InvalidFrame):
-        opened.close()
-        raise
+        opened = DirectSocket(dialer.detach(), reader, message_bytes_max)
     opened.accept_hello(hello)
     return opened
-
-
-def first_frame(opened: DirectSocket, deadline: float) -> Frame:
-    """Waits for the node's hello frame. Raises OSError and InvalidFrame."""
-    while (frame := opened.reader.take()) is None:
-        if (left_s := deadline - now_s()) <= 0:
-            raise TimeoutError("no hello came in time")
-        if opened.wait_readable(left_s):
-            opened.read()
-    return frame
 
 
 def no_answer() -> AttemptFailed:

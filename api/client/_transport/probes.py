@@ -7,25 +7,18 @@ Probes use plain sockets, because a thread inside gRPC delays forks and the end 
 in a child that uWSGI forks. They take no lock, which a fork or a signal handler could find taken.
 """
 
-import _thread
-import codecs
 import os
-import socket
 import ssl
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
 
-from ..._internal.host.system import WAIT_S_MAX
 from ..._internal.wire.addresses import parse_address, split_ip
-from ..._internal.wire.connection_failures import HTTP2_PREFACE
-from ...errors import InvalidRequest
+from ..._internal.wire.dialer import Dialer, Target, start_dialing
 from .._core.config import ClientConfig
 from .._core.routing import ProbeReport
 from .channels import now_s
-from .direct_socket import READ_BYTES
-from .tls import ClientTls, make_context
+from .tls import ClientTls
 
 if TYPE_CHECKING:
     from .proxies import Tunnel
@@ -35,102 +28,67 @@ class SocketProber:
     """The `Prober` of both clients. Each probe has a thread, for which nothing waits."""
 
     def __init__(self, *, config: ClientConfig | None, tls: ClientTls | None) -> None:
-        self._config = config or ClientConfig()
+        config = config or ClientConfig()
+        self._timeout_s = max(config.connect_timeout_s, config.attempt_timeout_s)
         self._tls = tls
-        self._context: ssl.SSLContext | None = None
         self._is_closed = False
-        self._running: dict[socket.socket, int] = {}  # the sockets of the probes, and the ID of their process
+        self._running: set[Dialer] = set()
         self._tunnel_to: Callable[[str, int], Tunnel | None] | None = None
-        if self._config.use_proxy:
+        if config.use_proxy:
             from .proxies import tunnel_to  # a client without a proxy starts faster
 
             self._tunnel_to = tunnel_to
 
     def start(self, address: str, report: ProbeReport) -> bool:
-        if self._is_closed or sys.is_finalizing():
+        if self._is_closed:
             return False
-        # `socket` imports this at its first use. A fork during an import in the new thread would copy its lock.
-        codecs.lookup("idna")
-        try:
-            _thread.start_new_thread(self._probe, (address, report))  # `threading` takes locks
-        except RuntimeError:  # there are too many threads, or the interpreter is ending
-            return False
-        return True
+        return start_dialing(partial(self._probe, address, report), uses_tls=self._tls is not None)
 
     def close(self) -> None:
         """Interrupts the probes of this process, so that short-lived clients leave no threads and sockets behind."""
         self._is_closed = True
-        for running, pid in self._running.copy().items():
-            if pid == os.getpid():
-                with suppress(OSError):  # it has just ended
-                    socket.socket.shutdown(running, socket.SHUT_RDWR)
+        for dialer in self._running.copy():
+            dialer.interrupt()
 
     def _probe(self, address: str, report: ProbeReport) -> None:
-        pid = os.getpid()
-        has_answered = self._answers(address)
-        if pid == os.getpid() and not self._is_closed:  # a fork copies greenlets
-            report(address, has_answered, now_s())
+        pid, dialer = os.getpid(), Dialer(self._timeout_s)
+        has_answered = True  # if the probe itself breaks, calls must find out, or the address would never be used
+        self._running.add(dialer)
+        try:
+            has_answered = not self._is_closed and self._answers(dialer, address)
+        finally:
+            if pid == os.getpid() and not self._is_closed:  # a fork copies greenlets
+                report(address, has_answered, now_s())
+            self._running.discard(dialer)
 
-    def _answers(self, address: str) -> bool:
+    def _answers(self, dialer: Dialer, address: str) -> bool:
         """Whether the node answers at any IP address of its host, or through any of its proxy."""
         named, ip = split_ip(address)
         try:
             host, port = parse_address(named)
             tunnel = self._tunnel_to(host, port) if self._tunnel_to else None
             first_hop = (tunnel.host, tunnel.port) if tunnel else (ip or host, port)
-            targets = socket.getaddrinfo(*first_hop, type=socket.SOCK_STREAM)
+            targets = dialer.resolve(*first_hop)
         except (OSError, ValueError):  # the name is unknown, or an address is malformed
             return False
-        return any(self._answers_at(family, target, host, tunnel) for family, _, _, _, target in targets)
+        return any(self._answers_at(dialer, target, host, tunnel) for target in targets)
 
-    def _answers_at(self, family: socket.AddressFamily, target: Any, host: str, tunnel: "Tunnel | None") -> bool:
+    def _answers_at(self, dialer: Dialer, target: Target, host: str, tunnel: "Tunnel | None") -> bool:
         try:
-            # Early releases of Python 3.11 leak a socket that is reset before its wrap, so nothing slow lies between.
-            context = self._tls_context()
-            with socket.socket(family) as plain:
-                return self._connect(plain, target, tunnel) and self._exchange_prefaces(plain, host, context)
-        except (ssl.SSLCertVerificationError, InvalidRequest):
-            # gRPC has its own rules for certificates, and explains what is wrong. The files may also have changed.
-            self._context = None
-            return True
-        except (ssl.SSLError, ConnectionResetError):  # the node may have refused an outdated client certificate
-            self._context = None
-            return False
+            dialer.connect(target)
+            if tunnel is not None and not tunnel.open(dialer.connection):
+                return False
+            if self._tls is not None:
+                dialer.start_tls(self._tls.context, host)
+            if dialer.exchange_prefaces():
+                return True
+            has_answered = False
+        except ssl.SSLCertVerificationError:
+            has_answered = True  # gRPC has its own rules for certificates, and explains what is wrong
         except OSError:
-            return False
-
-    def _connect(self, plain: socket.socket, target: Any, tunnel: "Tunnel | None") -> bool:
-        timeout_s = max(self._config.connect_timeout_s, self._config.attempt_timeout_s)
-        plain.settimeout(min(timeout_s, WAIT_S_MAX))
-        with self._interruptible(plain):
-            plain.connect(target)
-            return tunnel is None or tunnel.open(plain)
-
-    def _exchange_prefaces(self, plain: socket.socket, host: str, context: ssl.SSLContext | None) -> bool:
-        probe = context.wrap_socket(plain, server_hostname=host, do_handshake_on_connect=False) if context else plain
-        with probe, self._interruptible(probe):
-            if isinstance(probe, ssl.SSLSocket):
-                probe.do_handshake()
-            probe.sendall(HTTP2_PREFACE)
-            return bool(probe.recv(READ_BYTES))
-
-    @contextmanager
-    def _interruptible(self, running: socket.socket) -> Iterator[None]:
-        """Lets `close` end the waits of the block. Raises OSError if it has been called already."""
-        self._running[running] = os.getpid()
-        try:
-            if self._is_closed:
-                raise ConnectionAbortedError("the client is closed")
-            yield
+            has_answered = False
         finally:
-            del self._running[running]
-
-    def _tls_context(self) -> ssl.SSLContext | None:
-        """The client's TLS, if it has any. Raises InvalidRequest if its files have become unusable."""
-        if self._tls is None:
-            return None
-        if (context := self._context) is None:
-            context = make_context(self._tls.files)
-            context.set_alpn_protocols(["h2"])
-            self._context = context
-        return context
+            dialer.close()
+        if self._tls is not None and not self._is_closed:  # either side may have refused an outdated certificate
+            self._tls = self._tls.renewed()
+        return has_answered

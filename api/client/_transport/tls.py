@@ -4,6 +4,7 @@ import errno
 import os
 import ssl
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import Self, TypeAlias
 
@@ -11,6 +12,7 @@ import grpc
 
 from ..._internal.arguments import wrong_type
 from ..._internal.host.files import read_pem
+from ..._internal.host.forks import FORKS
 from ..._internal.wire.channels import ChannelTls
 from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
@@ -24,6 +26,9 @@ SYSTEM_ROOTS = (
     "/etc/ssl/ca-bundle.pem",  # SUSE
     "/etc/ssl/cert.pem",  # macOS, BSD
 )
+
+SHARED_CONTEXTS_MAX = 4
+"""How many different TLS settings a process keeps loaded. One with the system's CAs takes about 1 MB."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +47,13 @@ class Tls:
 
 @dataclass(frozen=True, slots=True)
 class ClientTls:
-    """Loaded TLS settings: the contents of the files, and the objects that gRPC and direct connections need."""
+    """Loaded TLS settings: the contents of the files, and the objects that gRPC and Python's own TLS need."""
 
     files: Tls
     contents: Contents = field(repr=False)
     channel: ChannelTls
     context: ssl.SSLContext
+    """For probes and direct connections."""
 
     @classmethod
     def load(cls, tls: Tls | bool) -> Self | None:
@@ -63,7 +69,8 @@ class ClientTls:
             if error.errno not in (errno.EFBIG, errno.EILSEQ):
                 make_context(files)  # its errors say what the file is for
             raise unusable(f"{error.filename} can't be used: {error.strerror}") from error
-        context = make_context(files)
+        paths = (path and os.fspath(path) for path in (files.ca_file, files.cert_file, files.key_file))
+        context = shared_context(Tls(*paths), contents)
         return cls(files, contents, ChannelTls(grpc.ssl_channel_credentials(*contents)), context)
 
     def changed(self) -> "ClientTls | None":
@@ -72,6 +79,11 @@ class ClientTls:
             return None if read_contents(self.files) == self.contents else self.load(self.files)
         except (OSError, InvalidRequest):
             return None
+
+    def renewed(self) -> "ClientTls":
+        """The settings for the next connection of a background thread, after one has failed."""
+        with FORKS.postponed():
+            return self.changed() or self
 
 
 def read_contents(files: Tls) -> Contents:
@@ -111,6 +123,19 @@ def make_context(files: Tls) -> ssl.SSLContext:
                 reason = "the key does not belong to the certificate"
             raise unusable(f"{files.cert_file} with the key {files.key_file} can't be used: {reason}") from error
     return context
+
+
+def make_grpc_context(files: Tls) -> ssl.SSLContext:
+    """A context that offers HTTP/2, as gRPC servers require. A node's HTTP port ignores the offer."""
+    context = make_context(files)
+    context.set_alpn_protocols(["h2"])
+    return context
+
+
+@lru_cache(maxsize=SHARED_CONTEXTS_MAX)
+def shared_context(files: Tls, _contents: Contents) -> ssl.SSLContext:
+    """The context of all clients whose files have these contents. Loading the system's CAs takes about 25 ms."""
+    return make_grpc_context(files)
 
 
 def unusable(message: str) -> InvalidRequest:

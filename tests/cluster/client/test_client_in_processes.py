@@ -1,18 +1,20 @@
 """The client in programs that fork, handle signals, use gevent or several loops, and end. They are in programs/."""
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 from support.hosts_file import skip_without_mounts
-from support.nodes import NodeProcess
+from support.node_certificates import certificates
+from support.nodes import NodeProcess, node_processes, running_nodes
 from support.skips import skip_without
 
 pytestmark = pytest.mark.long
@@ -98,6 +100,40 @@ def test_a_watch_and_a_lock_outlive_their_loop(environment: dict[str, str]) -> N
 def test_gevent(environment: dict[str, str]) -> None:
     """Calls, watches and locks yield to other greenlets, can be interrupted, and survive a fork."""
     assert run(environment, "with_gevent.py") == (0, "done\n", "")
+
+
+@pytest.fixture(scope="module")
+def named_nodes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """The first of three nodes that advertise a name."""
+    folder = tmp_path_factory.mktemp("named")
+    nodes = node_processes(folder, 3, ["--partitions", "4"])
+    signed = certificates(folder / "tls", *(node.name for node in nodes)) if request.param == "tls" else None
+    for node in nodes:
+        node.arguments = [*node.arguments, "--advertise-grpc", node.grpc.replace("127.0.0.1", "localhost")]
+        node.certificates = signed
+    with running_nodes(nodes):
+        yield nodes[0]
+
+
+def run_probing(node: NodeProcess, function: str, tmp_path: Path) -> tuple[int, str, str]:
+    environment = {**os.environ, "RINGHOLD_ENDPOINTS": node.grpc, "GRPC_VERBOSITY": "error"}
+    authority = [shutil.copy(node.certificates / "ca.crt", tmp_path)] if node.certificates else []
+    return run(environment, "probing.py", function, *authority)
+
+
+@pytest.mark.parametrize("named_nodes", ["tls", slow("plain")], indirect=True)
+@pytest.mark.parametrize(
+    "function", ["gevent_patches_late", "threads_without_dns", slow("asyncio_without_dns"), "gevent_without_dns"]
+)
+def test_probes_do_not_disturb_their_process(named_nodes: NodeProcess, function: str, tmp_path: Path) -> None:
+    """Neither do the threads that open direct connections."""
+    assert run_probing(named_nodes, function, tmp_path) == (0, "done\n", "")
+
+
+@pytest.mark.parametrize("named_nodes", ["tls"], indirect=True)
+@pytest.mark.parametrize("function", ["fork_during_handshakes", "certificates_are_loaded_once"])
+def test_tls_in_the_background(named_nodes: NodeProcess, function: str, tmp_path: Path) -> None:
+    assert run_probing(named_nodes, function, tmp_path) == (0, "done\n", "")
 
 
 @pytest.mark.exhaustive

@@ -17,6 +17,7 @@ from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
 from ringhold.api._internal.wire import frames
+from ringhold.api._internal.wire.dialer import Dialer
 from ringhold.api.client._core.routing import KnownNode
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.probes import SocketProber
@@ -401,7 +402,7 @@ async def test_certificates_are_checked_as_with_grpc(tmp_path, user: str | None,
     files = Tls(folder / "ca.crt", *((folder / f"{user}.crt", folder / f"{user}.key") if user else ()))
     context = tls_of(folder, "a").server_context
     async with direct_server(Node().direct, context=context, needs_certificate=True) as served:
-        arguments = ("127.0.0.1", served.port), KnownNode(*IDENTITY, ""), (make_context(files), host), 60, MIB
+        arguments = Dialer(60), ("127.0.0.1", served.port), KnownNode(*IDENTITY, ""), (make_context(files), host), MIB
         if is_opened:
             (await asyncio.to_thread(open_direct, *arguments)).close()
         else:
