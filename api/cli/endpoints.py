@@ -4,23 +4,18 @@ The client itself retries until its deadline, because programs have to survive t
 docs/reference/cli.md.
 """
 
-import socket
 import ssl
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING
 
 from .._internal.wire.addresses import parse_address
-from .._internal.wire.connection_failures import (
-    CANNOT_CONNECT,
-    HTTP2_PREFACE,
-    IS_HTTP_PORT,
-    REFUSES_CONNECTIONS,
-    endpoint_advice,
-)
+from .._internal.wire.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
+from .._internal.wire.dialer import Dialer
 from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:
@@ -86,11 +81,9 @@ def check_endpoints(addresses: Sequence[str], timeout_s: float, tls: "Tls | None
 
 def client_context(tls: "Tls") -> ssl.SSLContext:
     """Raises InvalidRequest if the files can't be used."""
-    from ..client._transport.tls import make_context
+    from ..client._transport.tls import make_grpc_context
 
-    context = make_context(tls)
-    context.set_alpn_protocols(["h2"])
-    return context
+    return make_grpc_context(tls)
 
 
 def find_problem(address: str, deadline: float, context: ssl.SSLContext | None, tls: "Tls | None") -> Problem | None:
@@ -118,8 +111,9 @@ def find_problem(address: str, deadline: float, context: ssl.SSLContext | None, 
 def try_once(address: str, context: ssl.SSLContext | None, tls: "Tls | None") -> Problem | None:
     """Connect, send an HTTP/2 preface, and look at the answer. Raises OSError if no attempt should follow."""
     try:
-        with connect(address, context) as connection:
-            answer = answer_to_preface(connection)
+        with closing(Dialer(RETRY_S_MAX)) as dialer:
+            connect(dialer, address, context)
+            answer = answer_to_preface(dialer)
     except ConnectionRefusedError:
         return Problem(f"{address} {REFUSES_CONNECTIONS}")
     if answer.startswith(b"HTTP/1."):
@@ -127,18 +121,18 @@ def try_once(address: str, context: ssl.SSLContext | None, tls: "Tls | None") ->
     return None if answer else describe_closed_connection(address, tls)
 
 
-def connect(address: str, context: ssl.SSLContext | None) -> socket.socket:
+def connect(dialer: Dialer, address: str, context: ssl.SSLContext | None) -> None:
     """Open a connection, and complete the TLS handshake if there is a context. Raises OSError."""
     host, port = parse_address(address)
-    plain = socket.create_connection((host, port), RETRY_S_MAX)
-    return plain if context is None else context.wrap_socket(plain, server_hostname=host)
+    dialer.connect_to_host(host, port)
+    if context is not None:
+        dialer.start_tls(context, host)
 
 
-def answer_to_preface(connection: socket.socket) -> bytes:
+def answer_to_preface(dialer: Dialer) -> bytes:
     """The beginning of the answer to an HTTP/2 preface; empty if the connection is closed. Raises TimeoutError."""
     try:
-        connection.sendall(HTTP2_PREFACE)
-        return connection.recv(16)
+        return dialer.exchange_prefaces()
     except TimeoutError:
         raise
     except OSError:
@@ -176,7 +170,8 @@ def rejects_client(address: str, tls: "Tls") -> bool:
 
 def handshake_error(address: str, context: ssl.SSLContext) -> OSError | None:
     try:
-        connect(address, context).close()
+        with closing(Dialer(RETRY_S_MAX)) as dialer:
+            connect(dialer, address, context)
     except OSError as error:
         return error
     return None

@@ -7,9 +7,6 @@ node, so it retries until its deadline, and then has only gRPC's description of 
 from ...errors import Reason, RingholdError, error_for
 from ..wording import worded
 
-HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
-"""What a client sends first: a fixed string, and an empty SETTINGS frame (RFC 9113, section 3.4)."""
-
 CANNOT_CONNECT = "can't connect to the cluster"
 
 REFUSES_CONNECTIONS = "refuses connections"
