@@ -190,14 +190,29 @@ def set_cordoned(topology: Topology, node_id: str, *, cordoned: bool) -> Topolog
 
 
 def with_replication_factor(topology: Topology, replication_factor: int) -> Topology:
-    """Changes the number of replicas of each partition. Raises TopologyChangeRefused."""
+    """Changes the number of replicas of each partition. Raises TopologyChangeRefused.
+
+    The present number places the replicas that are missing, as after a quorum recovery by release 0.10.0 or earlier.
+    """
     if not 1 <= replication_factor <= REPLICATION_FACTOR_MAX:
         raise TopologyChangeRefused(
             f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {replication_factor}"
         )
     if replication_factor == topology.replication_factor:
-        return topology
+        return with_missing_replicas(topology)
     return _with_placement(topology, [], replication_factor=replication_factor)
+
+
+def with_missing_replicas(topology: Topology) -> Topology:
+    """Places the replicas that groups lack. Does nothing if they lack none, or if no node can take one."""
+    if not _lacks_replicas(topology.targets, topology.system_voters, topology.replication_factor):
+        return topology
+    try:
+        placed = _with_placement(topology, [])
+    except TopologyChangeRefused:  # all nodes are leaving or cordoned
+        return topology
+    gains_replicas = any(len(placed.targets_of(group)) > len(topology.targets_of(group)) for group in topology.groups)
+    return placed if gains_replicas else topology
 
 
 def with_feature_level(topology: Topology, feature_level: int) -> Topology:

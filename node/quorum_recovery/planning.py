@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
+from ...ring.changes import with_missing_replicas
 from ...ring.topology import (
     EPOCH_MAX,
     SYSTEM_GROUP,
@@ -17,6 +18,7 @@ from ...ring.topology import (
     Topology,
 )
 from ..raft.configuration import Configuration, ReplicaDescriptor
+from ..storage.synced_position import POSITION_FILE
 from .modes import plan_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import NO_MEMBERS, NodeReport, ReplicaHealth, ReplicaReport
@@ -67,13 +69,26 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
     )
     return RecoveryPlan(
         previous_cluster_id=newest.cluster_id,
-        topology=recovered,
+        topology=_with_all_replicas(recovered, groups),
         groups=groups,
         fingerprints={node_id: report.fingerprint for node_id, report in survivors.items()},
         removed_nodes=tuple(node.name for node in lost),
         vacated_nodes=tuple(node.id for node in newest.nodes if node.state is NodeState.VACATED),
         mode=plan_mode(groups, newest.cluster_id) if all(each.has_modes for each in reports) else None,
     )
+
+
+def _with_all_replicas(recovered: Topology, groups: Sequence[GroupPlan]) -> Topology:
+    """Plan the moves that give the groups their replicas back, because a running cluster places none by itself.
+
+    A LOST partition keeps its targets: it has nothing to copy, and only they have the tombstones that answer DATA_LOSS.
+    """
+    placed = with_missing_replicas(replace(recovered, epoch=recovered.epoch - 1))
+    lost = {group.group for group in groups if group.verdict is GroupVerdict.LOST}
+    targets = tuple((recovered if group in lost else placed).targets_of(group) for group in recovered.groups)
+    moving = [each for each in placed.moving if each[0] not in lost]
+    moving += [each for each in recovered.moving if each[0] in lost]
+    return replace(placed, epoch=recovered.epoch, targets=targets[SYSTEM_GROUP + 1 :], moving=tuple(sorted(moving)))
 
 
 def _recovered_node(node: NodeRecord, lost: Sequence[NodeRecord], groups: Sequence[GroupPlan]) -> NodeRecord:
@@ -117,7 +132,10 @@ def _check_members(reports: Sequence[NodeReport], newest: Topology) -> None:
 def _check_recovery_is_needed(groups: Sequence[GroupPlan], *, are_nodes_lost: bool, restart_empty: bool) -> None:
     losses = {group.verdict for group in groups} - {GroupVerdict.INTACT}
     if not losses:
-        raise RecoveryRefused("no recovery is needed: a majority of every group survives. Start the nodes")
+        raise RecoveryRefused(
+            "no recovery is needed: a majority of every group survives. Start the nodes. But if a directory was "
+            f"restored from a snapshot, first delete its file {POSITION_FILE}, and repeat the command"
+        )
     if losses == {GroupVerdict.LOST} and not are_nodes_lost and not restart_empty:
         names = ", ".join(group.name for group in groups if group.verdict is GroupVerdict.LOST)
         raise RecoveryRefused(

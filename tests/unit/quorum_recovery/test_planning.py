@@ -79,15 +79,33 @@ def test_the_new_topology_removes_the_lost_nodes() -> None:
     assert any("Never start these nodes again" in paragraph for paragraph in summarize(plan))
 
 
+def test_survivors_without_replicas_get_theirs_back() -> None:
+    """The groups continue on the only copy, and the new topology moves them to all three nodes."""
+    empty = [without(report(node_id, THREE), THREE.groups) for node_id in "ab"]
+    plan = make_plan(*empty, report("c", THREE))
+    assert {group.configuration for group in plan.groups} == {members("c")}
+    assert {frozenset(plan.topology.targets_of(group)) for group in THREE.groups} == {frozenset("abc")}
+    assert dict(plan.topology.moving) == dict.fromkeys(THREE.groups, ("c",))
+    assert plan.topology.epoch == THREE.epoch + EPOCH_INCREASE
+
+
+def test_a_lost_partition_gets_no_further_targets() -> None:
+    """They would have no tombstone, so requests would wait for a leader instead of failing with DATA_LOSS."""
+    known = topology("abcdef")
+    plan = make_plan(report("a", known), without(report("b", known), known.groups))
+    assert plan.topology.targets_of(OTHER_PARTITION) == plan.groups[OTHER_PARTITION].targets == ("a",)
+    assert dict(plan.topology.moving) == {PARTITION: ("a",)}
+
+
 def test_the_old_replicas_of_a_vacated_node_are_used_only_if_no_others_survive() -> None:
-    """They lack the writes since it died. It stays vacated unless a group continues on it."""
+    """They lack the writes since it died. Otherwise it gets new ones, because no other node is left."""
     before = topology("abcd")
     known = replace(vacate(replace(before, feature_level=3), ["c"]), moving=())
     old = report("c", before, copy("abc", last=5))
     newer = (copy("abd", last=20, group=group) for group in known.groups)
     with_newer = plan_recovery([report("a", known, *newer), old], NEW, restart_empty=False)
     assert {group.configuration.voting_nodes for group in with_newer.groups} == {("a",)}
-    assert with_newer.topology.node("c").state is NodeState.VACATED
+    assert with_newer.topology.node("c").state is NodeState.JOINING
     alone = plan_recovery([replace(old, topology=known)], NEW, restart_empty=False)
     assert {group.verdict for group in alone.groups} == {GroupVerdict.UNCERTAIN}
     assert alone.topology.node("c").state is NodeState.NORMAL
@@ -256,7 +274,7 @@ def test_a_lost_system_group_restarts_without_the_flag() -> None:
 
 @pytest.mark.long
 def test_the_system_group_has_an_odd_number_of_voters() -> None:
-    """1, 3 or 5, both in the topology and in the configuration."""
+    """1, 3 or 5, both in the configuration and in the topology, which plans for as many as the survivors allow."""
     for last_indexes, voters, learners in (
         ([10, 10], "a", "b"),
         ([10, 12], "b", "a"),
@@ -270,7 +288,7 @@ def test_the_system_group_has_an_odd_number_of_voters() -> None:
         plan = make_plan(*reports)
         system = plan.groups[SYSTEM_GROUP]
         assert system.configuration == members(voters, learners)
-        assert plan.topology.system_voters == tuple(voters)
+        assert sorted(plan.topology.system_voters) == list("abc" if len(reports) == 3 else voters)
         assert system.revision == 5
 
 

@@ -343,3 +343,23 @@ def test_the_feature_level_only_rises() -> None:
     assert b"feature_level" not in encode_change(TopologyChange.between(old, with_replication_factor(old, 2)))
     with pytest.raises(InvalidTopology, match="can't fall from 2 to 1"):
         replace(change, epoch=raised.epoch, feature_level=1).applied_to(raised)
+
+
+def test_the_present_replication_factor_places_missing_replicas() -> None:
+    """A recovery by release 0.10.0 could leave one replica on a cluster of three nodes. The holder stays."""
+    three = initial_topology("demo", "c1", 4, 3, node_records(3))
+    left = replace(three, targets=(("n0002",),) * 4, system_voters=("n0002",))
+    cured = with_replication_factor(left, 3)
+    assert {frozenset(cured.targets_of(group)) for group in cured.groups} == {frozenset(three.system_voters)}
+    assert (cured.epoch, dict(cured.moving)) == (left.epoch + 1, dict.fromkeys(left.groups, ("n0002",)))
+    assert with_replication_factor(cured, 3) is cured
+
+
+def test_the_present_replication_factor_changes_nothing_without_a_free_node() -> None:
+    """There are too few nodes, or the others are cordoned, or the only one is leaving."""
+    two = initial_topology("demo", "c1", 4, 3, node_records(2))
+    one = replace(two, targets=(("n0000",),) * 4, system_voters=("n0000",))
+    cordoned = replace(one, nodes=tuple(replace(node, cordoned=True) for node in one.nodes))
+    leaving = replace(one, nodes=tuple(replace(node, state=NodeState.LEAVING) for node in one.nodes))
+    for topology in (two, cordoned, leaving):
+        assert with_replication_factor(topology, 3) is topology
