@@ -26,7 +26,7 @@ class Supervisor:
         self._on_failure = on_failure
         self._on_request_error = on_request_error or self.report_failure
         self._tasks: dict[asyncio.Task[object], None] = {}
-        self._failed = False
+        self.has_failed = False
 
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` until it returns, is cancelled, or fails."""
@@ -37,8 +37,8 @@ class Supervisor:
 
     def report_failure(self, name: str, error: BaseException) -> None:
         """Report a failure that happened outside of a task."""
-        if not self._failed:
-            self._failed = True
+        if not self.has_failed:
+            self.has_failed = True
             self._on_failure(name, error)
 
     def report_request_error(self, name: str, error: Exception) -> None:
