@@ -23,8 +23,9 @@ from ...gossip.core.member import Member, MemberState
 from ...ring.feature_levels import OUTCOME_SWEEPS_LEVEL
 from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
+from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
+from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
 from ..raft.configuration import is_quorum
 from ..rebalance.healer import encode_healing
 from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
@@ -32,6 +33,7 @@ from ..rebalance.hostnames import with_hostname_hint
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
 from ..scrub.differences import difference_text
 from ..statemachine.dedupe import NEARLY_FULL_RATIO
+from ..storage.replica_records import GONE
 from .hot_spots import hot_spot_problems
 from .transfer_status import encode_transfer, node_name, reported_transfers, stall_text
 
@@ -141,6 +143,40 @@ class ClusterReport:
         ]
 
     @cached_property
+    def lost_majorities(self) -> Mapping[int, frozenset[str]]:
+        """The groups that can elect no leader even if all nodes run, with the nodes that have lost their replicas.
+
+        A replica with damaged rows still votes, so only one that is GONE counts. The voters of a moving group are
+        unknown without its leader, so both its old and its new nodes must lack a majority.
+        """
+        gone = {
+            (node, replica.group)
+            for node, described in self.descriptions.items()
+            for replica in described.unhealthy_replicas
+            if replica.status == GONE
+        }
+        emptied = {node.id for _, node in self.namesakes if node.id not in self.descriptions}  # the whole directory
+        holders = dict(self.topology.moving)
+        lost = {}
+        for group in set(self.topology.groups).difference(self.led):
+            targets = self.topology.targets_of(group)
+            empty = frozenset(node for node in targets if node in emptied or (node, group) in gone)
+            possible_voters = (targets, holders.get(group) or targets)
+            if all(2 * len(empty.intersection(voters)) >= len(voters) for voters in possible_voters):
+                lost[group] = empty
+        return lost
+
+    @cached_property
+    def namesakes(self) -> list[tuple[Member, NodeRecord]]:
+        """The live nodes that are not admitted because another node has their name, each with that node."""
+        return [
+            (member, namesake)
+            for member in self.members.values()
+            if member.state is MemberState.ALIVE and self.topology.node(member.node.id) is None
+            if (namesake := self.topology.node_by_name(member.node.name)) is not None
+        ]
+
+    @cached_property
     def working_replicas(self) -> Counter[int]:
         """The number of partitions by the number of their working replicas, in the weaker half if they have two."""
         storing = self.descriptions.keys() - self.stalled
@@ -214,6 +250,7 @@ def judge_health(report: ClusterReport) -> tuple[cluster_pb2.ClusterHealth, list
 
 
 def find_problems(report: ClusterReport) -> Iterator[Problem]:
+    yield from majority_problems(report)
     yield from partition_problems(report)
     yield from node_problems(report)
     yield from replica_problems(report)
@@ -309,6 +346,21 @@ def skew_text(skew_s: float) -> str:
     return f"{seconds / 86_400:.0f} days {direction}"
 
 
+def majority_problems(report: ClusterReport) -> Iterator[Problem]:
+    """Groups that only a recovery can help. The message has the way out, because `status` prints no advice."""
+    lost = report.lost_majorities
+    if not lost:
+        return
+    names = sorted({node_name(report.topology, node) for nodes in lost.values() for node in nodes})
+    partitions = [group for group in lost if group != SYSTEM_GROUP]
+    groups = [counted(partitions, "partition", "partitions")] if partitions else []
+    if SYSTEM_GROUP in lost:
+        groups.append("the system group")
+    run = counted(names, "node runs without its data", "nodes run without their data")
+    message = f"{run}, so {' and '.join(groups)} can't elect a leader: {listed(names)}"
+    yield NOT_SERVING if partitions else DEGRADED, "MAJORITY_LOST", f"{message}; follow {LOST_DISKS_PAGE}"
+
+
 def partition_problems(report: ClusterReport) -> Iterator[Problem]:
     lost = report.lost_partitions
     leaderless = sorted({*report.unavailable_partitions}.difference(lost))
@@ -362,13 +414,7 @@ def leadership_problems(report: ClusterReport) -> Iterator[Problem]:
 
 def waiting_nodes(report: ClusterReport) -> list[str]:
     """The names and addresses of live nodes that are not admitted, because other nodes have their names."""
-    return [
-        f"{member.node.name} at {member.node.grpc_address}"
-        for member in report.members.values()
-        if member.state is MemberState.ALIVE
-        and report.topology.node(member.node.id) is None
-        and report.topology.node_by_name(member.node.name) is not None
-    ]
+    return [f"{member.node.name} at {member.node.grpc_address}" for member, _ in report.namesakes]
 
 
 def disk_problems(report: ClusterReport) -> Iterator[Problem]:

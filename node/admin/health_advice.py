@@ -1,22 +1,30 @@
 """What `doctor` and the console advise for each reason of a health problem. Commands are in backticks."""
 
+from collections.abc import Iterable, Mapping
+
+from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+
 HEALTH_ADVICE = {
-    "NO_LEADER": "If it lasts, start the missing nodes. If they are gone, see `ringhold recover`.",
-    "NO_SYSTEM_LEADER": "Start or reconnect a majority of these voters. If they are gone, see `ringhold recover`.",
+    "MAJORITY_LOST": "Delete nothing. Stop all nodes, and run `ringhold recover` on the copies that survive.",
+    "NO_LEADER": f"If it lasts, start any nodes that are down. If nodes have lost their data, see {LOST_DISKS_PAGE}.",
+    "NO_SYSTEM_LEADER": f"Start or reconnect these voters. If they have lost their data, see {LOST_DISKS_PAGE}.",
     "RULES_OUTDATED": "Connect these nodes to a majority of the system group's voters, and they serve again.",
-    "NO_HEALTHY_REPLICA": "Bring a disk back, or see `ringhold recover`.",
+    "NO_HEALTHY_REPLICA": f"Bring a disk back, or see {LOST_DISKS_PAGE}.",
     "DISK_FULL": "Free some space on that disk, enlarge it, or add a node.",
-    "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
-    "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
+    "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME --force`.",
+    "NODE_VACATED": "Start it, and it gets its share back. If it is gone, run `ringhold node remove NAME --force`.",
     "MOVE_BLOCKED": "Free some space, or add a node, and the moves resume automatically.",
     "NO_ROOM_TO_HEAL": "Enlarge those disks, delete records or add a node before a host fails.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "COPY_STALLED": "Remove the cause that it names, and the transfer resumes by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
-    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
+    "UNDER_REPLICATED": (
+        "Stop no other node until the replicas are back. If all nodes run and nothing moves, repeat "
+        "`ringhold cluster set rf=N` with the present number."
+    ),
     "CATCHING_UP": "Wait, and stop no other node.",
-    "REBUILDING": "Wait, and stop no other node.",
+    "REBUILDING": f"Wait, and stop no other node. If partitions stay without a leader, see {LOST_DISKS_PAGE}.",
     "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add or uncordon nodes. If you want fewer copies, run `ringhold cluster set rf=N`.",
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
@@ -39,3 +47,22 @@ HEALTH_ADVICE = {
     "PARTITION_BUSY": "More nodes do not help, because one leader serves a partition.",
     "NAME_TAKEN": "If the new node replaces a dead one, wait a minute. Otherwise, stop the new node.",
 }
+
+EFFECTS_OF_LOST_MAJORITY = (
+    "NO_LEADER",
+    "NO_SYSTEM_LEADER",
+    "RULES_OUTDATED",
+    "UNDER_REPLICATED",
+    "REBUILDING",
+    "NODE_DOWN",
+    "NAME_TAKEN",
+    "HEALING_BLOCKED",
+)
+"""Their usual advice is to start nodes or to wait, which does not help once a majority has lost its data."""
+
+
+def advice_by_reason(reasons: Iterable[str]) -> Mapping[str, str]:
+    """The advice for a cluster whose problems have these reasons."""
+    if "MAJORITY_LOST" not in reasons:
+        return HEALTH_ADVICE
+    return HEALTH_ADVICE | dict.fromkeys(EFFECTS_OF_LOST_MAJORITY, f"First follow {LOST_DISKS_PAGE}.")

@@ -88,7 +88,9 @@ def describe_node(
         leadership_blockers=replication.transfers.leadership_blockers,
         usual_sync_s=replication.disk_health.usual_sync_s,
         peers_sync_s=replication.disk_health.peers_sync_s,
-        unhealthy_replicas=find_unhealthy_replicas(replication.replica_set.records, topology, settings.node.id),
+        unhealthy_replicas=find_unhealthy_replicas(
+            replication.replica_set.records, topology, settings.node.id, topology_store.rebuilt_engine
+        ),
         scrub=ScrubState(
             age_s=scrubber.last_pass_age_s,
             bytes=scrubber.bytes_read,

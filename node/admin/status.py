@@ -20,6 +20,7 @@ from ...gossip.core.member import Member
 from ...ring.feature_levels import LAG_REPORTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..backups.last_backup import newest_backup, reported_points
+from ..own_records.rebuilt_engine import RebuiltEngine
 from ..own_records.topology_store import TopologyStore
 from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
@@ -300,9 +301,18 @@ def encode_node(topology: Topology, node: NodeRecord, member: Member | None) -> 
 
 
 def find_unhealthy_replicas(
-    records: Mapping[int, ReplicaRecord], topology: Topology | None, node_id: str
+    records: Mapping[int, ReplicaRecord],
+    topology: Topology | None,
+    node_id: str,
+    rebuilt_engine: RebuiltEngine | None = None,
 ) -> list[UnhealthyReplica]:
-    """The replicas of a node that are not healthy. A destroyed one counts if the node is a target of the group."""
+    """The replicas of a node that are not healthy. A destroyed one counts if the node is a target of the group.
+
+    So does one that was lost with an earlier engine, although it has left no record.
+    """
+    if rebuilt_engine is not None and topology is not None:
+        lost = ReplicaRecord(status=GONE, reason="the node has lost its engine, and has not received this replica yet")
+        records = {**dict.fromkeys(topology.groups, lost), **records}
     return [
         UnhealthyReplica(group=group, status=record.status, reason=record.reason)
         for group, record in sorted(records.items())

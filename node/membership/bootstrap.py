@@ -327,7 +327,7 @@ def reason_not_to_join(own: FormationState, topology: Topology) -> str:
             return f"the cluster {name} has not admitted this node yet"
         return (
             f"another node, {namesake.id}, has the name {own.node.name}. This node replaces it when that one has been "
-            f"DEAD or LEFT for a while, or after `ringhold node remove {own.node.name}`"
+            f"DEAD or LEFT for a while, or after `ringhold node remove {own.node.name} --force`"
         )
     return f"the cluster {name} has removed this node" if node.state is NodeState.REMOVED else ""
 

@@ -14,6 +14,7 @@ from msgspec import Meta
 from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import NodeDescriptor, process_name
 from ...ring.topology import FEATURE_LEVEL_MAX
+from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,8 +121,11 @@ def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationSta
     if members:
         return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])
     foreign = sorted({state.node.name for state in answers.values() if state.cluster_id})
+    empty = sorted({state.node.name for state in answers.values() if not state.cluster_id})
     details = f" (these nodes belong to another cluster: {', '.join(foreign)})" if foreign else ""
+    details += f" (these nodes run without data: {', '.join(empty)})" if empty else ""
     return WaitForCluster(
         f"the engine was lost, and its data must be copied from the cluster with id {cluster_id}, but no node of this "
-        f"cluster has answered yet{details}"
+        f"cluster has answered with its data yet{details}. If most nodes have lost theirs, or the cluster was "
+        f"recovered without this node, delete nothing and follow {LOST_DISKS_PAGE}"
     )

@@ -15,6 +15,9 @@ from ..storage.keyspace import node_key
 
 REBUILT_ENGINE_KEY = node_key("rebuilt")
 
+LOST_DISKS_PAGE = "docs/operate/lost-disks.md"
+"""The runbook that all messages about lost and restored disks point to."""
+
 
 @dataclass(frozen=True, slots=True)
 class RebuiltEngine:

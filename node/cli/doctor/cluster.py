@@ -17,7 +17,7 @@ from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
-from ...admin.health_advice import HEALTH_ADVICE
+from ...admin.health_advice import HEALTH_ADVICE, advice_by_reason
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 
 NEARLY_FULL_RATIO = 0.9
@@ -132,7 +132,7 @@ def check_health(status: ClusterStatus) -> Iterator[Finding]:
     if not problems:
         yield Finding("ok", "health", "every partition has a leader and all its replicas")
     for problem in problems:
-        advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
+        advice = advice_by_reason(each.reason for each in problems).get(problem.reason, "See `ringhold status`.")
         yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
 
 

@@ -17,7 +17,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.admin.cluster_health import ClusterReport, judge_health
-from ringhold.node.storage.replica_records import DAMAGED, INSTALLING
+from ringhold.node.admin.health_advice import advice_by_reason
+from ringhold.node.storage.replica_records import DAMAGED, GONE, INSTALLING
 from ringhold.ring.changes import admit, decommission, set_cordoned, with_replication_factor
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import NodeState, Topology
@@ -320,3 +321,44 @@ def test_the_verdict_of_a_leader_counts(blockers: dict[str, str], reason: str) -
     report.descriptions["a"].led_groups[1].voters_behind["b"] = 7
     assert {each.reason for each in judge_health(report)[1]} == {"UNDER_REPLICATED", reason}
     assert report.entries_behind == {"b": 7}
+
+
+def lost_majority(case: Case) -> list[str]:
+    return [each.message for each in judge_health(report_of(case))[1] if each.reason == "MAJORITY_LOST"]
+
+
+def test_nodes_that_run_without_their_data_are_named_first() -> None:
+    """Starting nodes does not help then, so no advice says so."""
+    empty = {node: dict.fromkeys(ALL_GROUPS, GONE) for node in "ab"}
+    _, problems = judge_health(report_of(Case(NOT_SERVING, leaderless=ALL_GROUPS, unhealthy=empty)))
+    assert problems[0].reason == "MAJORITY_LOST"
+    assert problems[0].message == (
+        "2 nodes run without their data, so 8 partitions and the system group can't elect a leader: name-a, name-b; "
+        "follow docs/operate/lost-disks.md"
+    )
+    advice = advice_by_reason(each.reason for each in problems)
+    assert {advice[each.reason] for each in problems[1:]} == {"First follow docs/operate/lost-disks.md."}
+
+
+def test_a_node_that_waits_on_an_empty_directory_runs_without_its_data() -> None:
+    """It has a new id, so only its name shows whose place it wants."""
+    successor = member("new")
+    successor = replace(successor, node=replace(successor.node, name="name-b"))
+    case = Case(NOT_SERVING, leaderless=[5], unhealthy={"a": {5: GONE}}, unreachable="b", others=[successor])
+    assert "so 1 partition can't elect a leader: name-a, name-b;" in lost_majority(case)[0]
+    assert not lost_majority(replace(case, unreachable=""))
+
+
+def test_no_majority_is_lost_while_a_leader_can_return() -> None:
+    """A node is only down, damaged replicas still vote, or the empty nodes are the new targets of a move."""
+    group = 5
+    gone = {node: {group: GONE} for node in "ab"}
+    moving = replace(topology(), moving=((group, ("c",)),))
+    assert lost_majority(Case(NOT_SERVING, leaderless=[group], unhealthy=gone))
+    for case in (
+        Case(DEGRADED, unhealthy=gone),
+        Case(NOT_SERVING, leaderless=[group], unhealthy={"a": {group: GONE}}, unreachable="b"),
+        Case(NOT_SERVING, leaderless=[group], unhealthy={"a": {group: GONE}, "b": {group: DAMAGED}}),
+        Case(NOT_SERVING, leaderless=[group], unhealthy=gone, topology=moving),
+    ):
+        assert not lost_majority(case)
