@@ -216,7 +216,7 @@ class DataDirectory:
         if self.engine_path.is_dir() and any(self.engine_path.iterdir()):
             raise FolderError(
                 f"the data directory {self.path} has an engine, but its {IDENTITY_FILE} is missing: restore it, or "
-                "remove the whole directory and start a new node, under another name"
+                "move the whole directory aside and start a new node, under another name"
             )
 
     def _check_same(self, what: str, stored: str, wanted: str) -> None:

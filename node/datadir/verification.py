@@ -2,7 +2,7 @@
 
 A replica that lacks an acknowledged write or a vote can undo what a majority has committed. So an engine that has lost
 anything is never used again. It is renamed and kept, and the node copies its data from the other nodes, into new
-replicas. If no other node has the data, the node does not start (DATA_LOSS). See docs/operate/troubleshoot.md.
+replicas. If no other node has the data, the node does not start (DATA_LOSS). See docs/operate/lost-disks.md.
 
 Each batch of an engine has a number. Its *position* is its id and its last number, and the *position file* beside it
 has the last synced one. An engine that is behind that file has lost batches.
@@ -20,7 +20,7 @@ from ...gossip.core.member import Member
 from ...gossip.core.wire import decode
 from ...ring.topology import InvalidTopology, Topology
 from ..own_records.known_members import MEMBER_PREFIX, MEMBERS_PER_SCAN, load_known_members
-from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
+from ..own_records.rebuilt_engine import LOST_DISKS_PAGE, REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
 from ..own_records.reported_positions import REPORTED_POSITION_PREFIX, ReportedPosition, load_reported_positions
 from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
@@ -28,6 +28,7 @@ from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.directory_lock import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
+from ..storage.keyspace import GROUP_KINDS
 from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (
@@ -47,6 +48,7 @@ DAMAGE_FILE = "engine.damaged"
 """Records that a process found the engine damaged. Its content is a sentence for operators."""
 
 LOST_PREFIX = "engine.lost-"
+DISCARDED_ENGINE = "engine.discarded"
 ALL_KEYS = (b"", b"\xff" * 8)
 
 
@@ -66,6 +68,8 @@ class SalvageableRecords:
     members: Sequence[Row] = field(default=())
     is_empty: bool = False
     """Whether the engine has no records at all, so that it need not be kept."""
+    has_no_groups: bool = False
+    """Whether it certainly has only records of the node itself, as a rebuilt engine does until replicas arrive."""
 
 
 def find_engine_loss(engine: Engine, synced: StoredPosition | PositionLost, cluster_id: str) -> EngineLoss | None:
@@ -208,7 +212,7 @@ class EngineOpener:
             self._check_other_nodes(loss, salvaged)
         else:
             self.folder.renew_node_id()  # first: the old node id must not return without its votes
-        archive = None if salvaged.is_empty else self._archive_engine()
+        archive = self._set_engine_aside(salvaged)
         self._position_path.unlink(missing_ok=True)
         (self.folder.path / DAMAGE_FILE).unlink(missing_ok=True)
         sync_directory(self.folder.path)
@@ -233,9 +237,29 @@ class EngineOpener:
             else "no other node is known to copy the data from (--seeds names none)"
         )
         raise FolderError(
-            f"DATA_LOSS: the engine in {self.folder.engine_path} has lost data: {loss.reason}; {obstacle}. Restore the "
-            "latest files of the engine, or continue with the remaining data: ringhold recover --unsafe"
+            f"DATA_LOSS: the engine in {self.folder.engine_path} has lost data: {loss.reason}; {obstacle}. If a "
+            "majority of every partition's replicas is on other nodes after all, move the engine out of the directory, "
+            "and start this node with --seeds. Otherwise restore the latest files of the engine, or continue with the "
+            f"remaining data of all nodes: ringhold recover --unsafe. See {LOST_DISKS_PAGE}"
         )
+
+    def _set_engine_aside(self, salvaged: SalvageableRecords) -> Path | None:
+        """Make room for a new engine. Returns where the lost one is kept, if it is."""
+        if salvaged.is_empty:
+            return None
+        if salvaged.has_no_groups and kept_engines(self.folder.path):
+            self._discard_engine()  # it must not displace the earlier one, which may be the only copy of the data
+            return None
+        return self._archive_engine()
+
+    def _discard_engine(self) -> None:
+        """Delete the engine. It is renamed first, because the next start would archive a half-deleted one."""
+        discarded = self.folder.path / DISCARDED_ENGINE
+        if discarded.exists():
+            shutil.rmtree(discarded)
+        self.folder.engine_path.rename(discarded)
+        sync_directory(self.folder.path)
+        shutil.rmtree(discarded)
 
     def _archive_engine(self) -> Path | None:
         """Rename the lost engine, and delete those that were kept earlier."""
@@ -244,7 +268,7 @@ class EngineOpener:
         archive = self.folder.path / f"{LOST_PREFIX}{self.identity.generation}"
         self.folder.engine_path.rename(archive)
         sync_directory(self.folder.path)
-        for older in self.folder.path.glob(f"{LOST_PREFIX}*"):
+        for older in kept_engines(self.folder.path):
             if older != archive:
                 shutil.rmtree(older)
         return archive
@@ -259,6 +283,11 @@ class EngineOpener:
         engine.close()
 
 
+def kept_engines(folder: Path) -> list[Path]:
+    """The lost engines that starts have renamed in a data directory, the latest one last. Usually at most one."""
+    return sorted(folder.glob(f"{LOST_PREFIX}*"), key=lambda path: (len(path.name), path.name))
+
+
 def count_sole_groups(topology: Topology | None, node_id: str) -> int:
     """The number of groups whose only replica is on this node, according to its last topology; 0 if it has none."""
     if topology is None:
@@ -270,7 +299,12 @@ def read_salvageable(engine: Engine | None) -> SalvageableRecords:
     """Read what a lost engine still has. Unreadable records are left out."""
     if engine is None:
         return SalvageableRecords()
-    return SalvageableRecords(_read_topology(engine), _read_members(engine), _is_empty(engine))
+    return SalvageableRecords(
+        topology=_read_topology(engine),
+        members=_read_members(engine),
+        is_empty=_is_empty(engine, *ALL_KEYS),
+        has_no_groups=all(_is_empty(engine, *kind.bounds) for kind in GROUP_KINDS),
+    )
 
 
 def _read_topology(engine: Engine) -> Topology | None:
@@ -288,9 +322,9 @@ def _read_members(engine: Engine) -> Sequence[Row]:
         return ()
 
 
-def _is_empty(engine: Engine) -> bool:
+def _is_empty(engine: Engine, start: bytes, end: bytes) -> bool:
     try:
-        return not engine.scan(*ALL_KEYS, limit=1)
+        return not engine.scan(start, end, limit=1)
     except EngineFailed:
         return False
 

@@ -448,6 +448,17 @@ def test_an_archived_engine_is_not_accepted_again(disk: Disk) -> None:
     assert disk.archives() == ["engine.lost-4"]
 
 
+def test_an_engine_without_replicas_displaces_no_archived_one(disk: Disk) -> None:
+    """A second power cut comes before any replica has arrived, so the archived engine may be the only copy."""
+    for _ in range(3):
+        delete_position_file(disk)
+        assert disk.rebuilt() is not None
+    assert sorted(path.name for path in disk.path.glob("engine*")) == ["engine", "engine.lost-2"]
+    archived = open_engine(disk.kind, disk.path / "engine.lost-2")
+    assert archived.get(LAST) is not None
+    archived.close()
+
+
 def test_only_the_last_archived_engine_is_kept(disk: Disk) -> None:
     """Otherwise repeated losses would fill the disk."""
     for _ in range(3):
