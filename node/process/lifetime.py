@@ -42,6 +42,7 @@ from .startup import (
     STARTUP_ERRORS,
     OpenedDirectory,
     StartupError,
+    check_is_no_copy,
     open_cluster_secrets,
     open_storage,
     open_tls,
@@ -153,7 +154,7 @@ async def run_once(
     above_generation: int,
 ) -> RunResult:
     """Run and drain a node with a generation above `above_generation`. Raises StartupError, Damaged, STARTUP_ERRORS."""
-    result = RunResult()
+    result, warn = RunResult(), event_log(get_logger("node").warning)
     async with AsyncExitStack() as stack:
         tls = open_tls(config)
         first_users = read_first_users(config.first_users_dir) if config.first_users_dir else None
@@ -172,11 +173,12 @@ async def run_once(
             check_is_only_node(opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
-        refused_callers = UnauthenticatedCallers(warn=event_log(get_logger("node").warning), clock=BootClock())
+        refused_callers = UnauthenticatedCallers(warn=warn, clock=BootClock())
         exchange = HttpGossipTransport(
             guard=guard, sender=RequestSender(cluster_secrets), tls=tls.http_to_cluster() if tls else None
         )
         stack.push_async_callback(exchange.close)
+        await check_is_no_copy(config, opened, exchange, above_generation)
         checks = ClusterChecks(guard, cluster_secrets, refused_callers, learned_addresses(config, exchange), tls)
 
         def note_damage_and_fail(part: str, error: BaseException) -> None:
@@ -194,7 +196,6 @@ async def run_once(
         if isinstance(server, Http2Server):  # grpc.aio can end a connection only by its age
             node.supervisor.spawn("connection renewal", renew_connections(node, server, BootClock()))
         if first_users is not None:
-            warn = event_log(get_logger("node").warning)
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:
             await node.start(servers.peer_server)

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from ...gossip.cluster_secrets import ClusterSecrets
+from ...gossip.ports import GossipTransport
 from ...ring.topology import FEATURE_LEVEL
 from ..config import NodeConfig
 from ..datadir.cluster_secret import (
@@ -23,6 +24,9 @@ from ..datadir.directory_reuse import reuse_directory
 from ..datadir.ownership import identity_status, is_foreign
 from ..datadir.verification import EngineOpener, write_damage_note
 from ..logs import get_logger
+from ..membership.running_original import OriginalSearch, copy_text
+from ..own_records.known_members import load_known_members
+from ..own_records.rebuilt_engine import load_rebuilt_engine
 from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from ..runtime.descriptors import limit_descriptors
 from ..runtime.reclaiming import limit_arenas
@@ -32,6 +36,7 @@ from ..storage.directory_lock import FolderError
 from ..storage.engine import Engine, EngineFailed
 from ..storage.opening import EngineUnavailable, check_installed, open_engine
 from ..storage.permissions import account_name, user_text
+from ..storage.replica_records import hosted_groups
 from ..storage.sequenced import SequencedEngine
 from ..tls.credentials import TlsFiles
 from ..tls.errors import CertificateError
@@ -133,6 +138,21 @@ def open_storage(
     stack.callback(engine.close)
     stack.callback(write_damage_note, folder, engine)
     return OpenedDirectory(folder, identity, engine, sequenced)
+
+
+async def check_is_no_copy(
+    config: NodeConfig, opened: OpenedDirectory, transport: GossipTransport, above_generation: int
+) -> None:
+    """Raises StartupError if the engine was rebuilt, has no replicas yet, and another process has this node's id."""
+    engine = opened.engine
+    is_announced = above_generation > 0  # by an earlier run of this process, which has checked
+    if is_announced or load_rebuilt_engine(engine) is None or hosted_groups(engine):
+        return
+    # A copy may advertise the address of its original. Only one that this process is bound to is certainly its own.
+    search = OriginalSearch(node_id=opened.identity.node_id, own_address=config.http, transport=transport)
+    members = [member.node.http_address for member in load_known_members(engine)]
+    if original_address := await search.run([*config.seeds, *members]):
+        raise StartupError(copy_text(original_address))
 
 
 def start_generation(
