@@ -22,7 +22,8 @@ from ..datadir.ownership import check_user, preserving_access
 from ..datadir.process_directories import member_directories
 from ..quorum_recovery.application import apply_plan, is_plan_pending
 from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
-from ..quorum_recovery.inspection import StoppedNode, UnusableDirectory, open_stopped_node
+from ..quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
+from ..quorum_recovery.kept_engines import unused_engine_warning
 from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..quorum_recovery.reports import NodeReport
@@ -70,6 +71,14 @@ def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:
     except FolderError as error:
         raise CommandFailed(str(error)) from error
     return [folder for path, folder in found if folder == path or folder.resolve() not in given]
+
+
+def report_about(node: StoppedNode) -> NodeReport:
+    """Inspect a node, and warn if its directory may have data that the report lacks. Raises UnusableDirectory."""
+    report = inspect_node(node)
+    if warning := unused_engine_warning(node.folder.path, node.identity, report):
+        typer.echo(f"warning: {warning}", err=True)
+    return report
 
 
 def new_plan(reports: Sequence[NodeReport], restart_empty: bool) -> RecoveryPlan:

@@ -3,10 +3,10 @@
 from contextlib import suppress
 
 from ...api._internal.keys import prefix_end
-from ...gossip.core.member import Member
+from ...gossip.core.member import Member, as_unseen
 from ...gossip.core.wire import WireError, decode, encode
 from ..runtime.supervisor import Supervisor
-from ..storage.checksums import add_checksum, verify_checksum
+from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
 
@@ -49,6 +49,16 @@ def load_known_members(engine: Engine) -> tuple[Member, ...]:
         with suppress(WireError):
             members.append(decode(verify_checksum(stored), Member))
     return tuple(members)
+
+
+def stage_unseen_member(engine: Engine, node_id: str, batch: WriteBatch) -> None:
+    """Forget the generation of a stored member, so that any of its processes is accepted. Its addresses stay."""
+    stored = engine.get(member_key(node_id))
+    if stored is None:
+        return
+    with suppress(Damaged, WireError):  # no generation is read from such a record
+        member = decode(verify_checksum(stored), Member)
+        batch.put(member_key(node_id), add_checksum(encode(as_unseen(member))))
 
 
 def member_key(node_id: str) -> bytes:

@@ -13,7 +13,9 @@ from ...api._internal.host.durability import write_durably
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ...ring.topology import SYSTEM_GROUP
 from ..datadir.verification import accept_engine, stage_accepted_position
+from ..own_records.known_members import stage_unseen_member
 from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
+from ..own_records.reported_positions import reported_position_key
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
 from ..raft.log import decode_entry
 from ..replication.raft_storage import scan_entries
@@ -73,6 +75,7 @@ async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
                 await delete_ranges(node.engine, snapshot_ranges(group.group))
         batch = stage_plan(node.engine, node.identity.node_id, plan)
         _stage_rebuilt_engine(node.engine, plan.cluster_id, batch)
+        _stage_accepted_peers(node.engine, plan, batch)
         new_id = None
         if node.data_loss:  # other nodes may know a later position of the old engine
             new_id = new_engine_id(node.identity.generation, secrets.randbits, by_recovery=True)
@@ -97,6 +100,17 @@ def _stage_rebuilt_engine(engine: Engine, cluster_id: str, batch: WriteBatch) ->
         return  # `stage_accepted_position` deletes the record
     if rebuilt is not None:
         batch.put(REBUILT_ENGINE_KEY, replace(rebuilt, cluster_id=cluster_id).encode())
+
+
+def _stage_accepted_peers(engine: Engine, plan: RecoveryPlan, batch: WriteBatch) -> None:
+    """Forget the generations and positions of the survivors that have lost data, which may be behind them.
+
+    The plan has allowed for what they lack, so they must not be refused for it. No other old disk of theirs can return,
+    because it has the previous cluster id.
+    """
+    for node_id in plan.nodes_with_data_loss:
+        batch.delete(reported_position_key(node_id))
+        stage_unseen_member(engine, node_id, batch)
 
 
 def stage_plan(engine: Engine, node_id: str, plan: RecoveryPlan) -> WriteBatch:

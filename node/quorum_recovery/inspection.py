@@ -24,6 +24,7 @@ from ..storage.keyspace import Kind
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.replica_records import load_replica_record
 from ..storage.scanning import scan_all
+from .kept_engines import advice_without_data
 from .modes import last_mode
 from .reports import NodeReport, OpenTransactions, ReplicaHealth, ReplicaReport
 
@@ -33,12 +34,6 @@ HEALTH = {
     stored.REPLICA_STATUS_INSTALLING: ReplicaHealth.INSTALLING,
     stored.REPLICA_STATUS_GONE: ReplicaHealth.GONE,
 }
-
-
-NO_DATA_LEFT = (
-    "The node has no data left: leave it out. If no other node has data, all data is lost; to start with an empty "
-    "cluster, delete the directory and start the node"
-)
 
 
 class UnusableDirectory(Exception):
@@ -96,7 +91,8 @@ def _open_engine(folder: DataDirectory) -> Iterator[StoppedNode]:
     try:
         engine = open_engine(identity.engine, folder.engine_path)
     except EngineDamaged as damage:
-        raise UnusableDirectory(f"the engine of {folder.path} can't be read: {damage}. {NO_DATA_LEFT}") from damage
+        advice = advice_without_data(folder.path, identity)
+        raise UnusableDirectory(f"the engine of {folder.path} can't be read: {damage}. {advice}") from damage
     try:
         topology, first_topology = _read_topologies(engine, folder.path)
         if topology is None:
@@ -117,7 +113,7 @@ def find_data_loss(folder: DataDirectory, identity: Identity, engine: Engine) ->
 
 def _empty_engine_error(path: Path, identity: Identity) -> UnusableDirectory:
     if identity.cluster_id:
-        return UnusableDirectory(f"the engine of {path} is empty. {NO_DATA_LEFT}")
+        return UnusableDirectory(f"the engine of {path} is empty. {advice_without_data(path, identity)}")
     return UnusableDirectory(f"{path} belongs to a node that has never joined a cluster: leave it out")
 
 

@@ -109,7 +109,12 @@ class RecoveryPlan:
         return node.name if node else node_id
 
     @property
-    def data_losses(self) -> dict[str, str]:
-        """The nodes whose engines have lost data, by name, with the reason."""
+    def nodes_with_data_loss(self) -> dict[str, str]:
+        """The nodes whose engines have lost data, by id, with the reason."""
         replicas = (pair for group in self.groups for pair in group.replicas.items())
-        return {self.node_name(node_id): replica.data_loss for node_id, replica in replicas if replica.data_loss}
+        return {node_id: replica.data_loss for node_id, replica in replicas if replica.data_loss}
+
+    @property
+    def data_losses(self) -> dict[str, str]:
+        """`nodes_with_data_loss` by name."""
+        return {self.node_name(node_id): reason for node_id, reason in self.nodes_with_data_loss.items()}

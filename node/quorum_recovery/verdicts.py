@@ -11,7 +11,8 @@ from .reports import ReplicaHealth
 
 RESTART_WARNING = (
     "Never start these nodes again with their old data: they would answer clients with outdated data. To use their "
-    "machines again, delete the data directories and start new nodes."
+    "machines again, move the data directories aside, and start new nodes with empty ones. Keep the old directories "
+    "until the cluster is healthy."
 )
 
 SALVAGE_ADVICE = "A damaged copy may still have most records: first save them with `ringhold recover salvage`"

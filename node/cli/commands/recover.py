@@ -1,6 +1,6 @@
 """`recover`: turns the surviving nodes into a working cluster after a quorum is lost.
 
-See docs/operate/disaster-recovery.md.
+See docs/operate/lost-disks.md.
 """
 
 import sys
@@ -64,13 +64,13 @@ def recover(
         raise UsageError("give --data-dir for each surviving node (see `ringhold recover --help`)")
     from ...datadir.ownership import preserving_access, reading_directories
     from ...quorum_recovery.application import delete_plan, find_unfinished_plan, store_plan
-    from ...quorum_recovery.inspection import inspect_node
     from ..recovering import (
         apply_to_nodes,
         confirm,
         locked_nodes,
         new_plan,
         print_plan,
+        report_about,
         require_unsafe,
         with_further_processes,
     )
@@ -79,7 +79,7 @@ def recover(
     with locked_nodes(with_further_processes(data_dir), access) as nodes:
         plan = find_unfinished_plan(nodes)
         if plan is None:
-            plan = new_plan([inspect_node(node) for node in nodes], restart_empty)
+            plan = new_plan([report_about(node) for node in nodes], restart_empty)
         else:
             typer.echo("An earlier recovery was interrupted. This is its plan:", err=True)
         print_plan(plan, to_stderr=False)
@@ -99,11 +99,10 @@ def inspect_directory(data_dir: OneDirectory) -> None:
     """
     from ...datadir.ownership import reading_directories
     from ...quorum_recovery.documents import encode_document, join_documents
-    from ...quorum_recovery.inspection import inspect_node
-    from ..recovering import locked_nodes, with_further_processes
+    from ..recovering import locked_nodes, report_about, with_further_processes
 
     with locked_nodes(with_further_processes([data_dir]), reading_directories) as nodes:
-        documents = [encode_document(inspect_node(node), deprecated.recovery_fields) for node in nodes]
+        documents = [encode_document(report_about(node), deprecated.recovery_fields) for node in nodes]
     sys.stdout.buffer.write(join_documents(documents))
 
 
@@ -176,13 +175,14 @@ def trust_node(
     import asyncio
     import secrets
 
+    from ...own_records.rebuilt_engine import LOST_DISKS_PAGE
     from ...quorum_recovery.trust import trust_directory
     from ..recovering import locked_nodes
 
     if not unsafe:
         raise UsageError(
             "nothing was changed. If the directory is outdated after all, trusting it can lose acknowledged writes. If "
-            "the other nodes have the current data, move its 'engine' directory elsewhere. Otherwise add --unsafe"
+            f"the other nodes have the current data, follow {LOST_DISKS_PAGE}. Otherwise add --unsafe"
         )
     with locked_nodes([data_dir]) as [node]:
         asyncio.run(trust_directory(node, generation, secrets.randbits))

@@ -251,8 +251,8 @@ def test_a_single_node_without_an_engine_can_not_be_recovered(tmp_path: Path) ->
         assert node.wait() == 1
         refused = run_ringhold("recover", "--unsafe", "--yes", *folders([node]))
         assert refused.returncode == 1
-        assert "The node has no data left" in refused.stderr
-        assert "delete the directory and start the node" in " ".join(refused.stderr.split())
+        assert "the node has no data left" in " ".join(refused.stderr.split())
+        assert "start the nodes with empty ones" in " ".join(refused.stderr.split())
         shutil.rmtree(node.data_dir)
         start_and_wait([node])
         load(node)

@@ -3,6 +3,8 @@
 import asyncio
 import io
 import json
+import shutil
+import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -10,10 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from support.stopped_nodes import change, make_node
+from support.stopped_nodes import change, known_topology, make_node, write_to
 
 from ringhold.node.cli.app import main
 from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.own_records.topology_store import TOPOLOGY_KEY
 from ringhold.node.quorum_recovery.application import apply_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
@@ -205,3 +208,30 @@ def test_salvage_looks_in_all_processes_of_a_directory(ringhold: Ringhold, survi
     assert (ended.code, json.loads(ended.out)["key"]) == (0, "b")
     assert f"--data-dir {survivor / 'process-3'}" in ended.err
     assert ringhold("salvage", "--data-dir", str(survivor), "--partition", "1").code == 1
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("new_engine", ["missing", "empty", "without replicas"])
+def test_the_advice_for_a_kept_engine_recovers_it(ringhold: Ringhold, tmp_path: Path, new_engine: str) -> None:
+    """A start has renamed the only copy. The command says how to put it back, and to delete nothing."""
+    path = make_node(tmp_path / "a b", "sqlite")
+    (path / "engine").rename(path / "engine.lost-1")
+    (path / "synced-position").unlink()
+    if new_engine != "missing":
+        with write_to(path / "engine", "sqlite") as (_, batch):
+            if new_engine == "without replicas":
+                batch.put(TOPOLOGY_KEY, add_checksum(known_topology().to_json()))
+    inspected = ringhold("inspect", "--data-dir", str(path))
+    assert inspected.code == (0 if new_engine == "without replicas" else 1)
+    assert "delete" not in inspected.err
+    subprocess.run(["sh", "-c", inspected.err.partition("repeat this command: ")[2]], check=True)
+    ended = ringhold("--data-dir", str(path))
+    assert "acknowledged writes after entry 5 of term 1 may be lost" in ended.out
+    assert "warning" not in ended.err
+
+
+@pytest.mark.long
+def test_a_kept_engine_beside_a_complete_one_is_not_mentioned(ringhold: Ringhold, survivor: Path) -> None:
+    """The node has rebuilt all its replicas since, so putting it back would lose writes."""
+    shutil.copytree(survivor / "engine", survivor / "engine.lost-1")
+    assert ringhold("inspect", "--data-dir", str(survivor)).err == ""

@@ -7,10 +7,29 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.stopped_nodes import ENTRIES, GROUP, NEW, OLD, change, entry_at, known_topology, make_node, write_to
+from support.gossip import member
+from support.stopped_nodes import (
+    ENGINE_ID,
+    ENTRIES,
+    GROUP,
+    NEW,
+    OLD,
+    change,
+    entry_at,
+    known_topology,
+    make_node,
+    write_to,
+)
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
+from ringhold.gossip.core.wire import encode
 from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.own_records.known_members import load_known_members, member_key
+from ringhold.node.own_records.reported_positions import (
+    ReportedPosition,
+    load_reported_positions,
+    reported_position_key,
+)
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ringhold.node.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
 from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
@@ -23,6 +42,7 @@ from ringhold.node.statemachine.topology import load_topology
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
 from ringhold.node.storage.engine import Engine
+from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition
 from ringhold.ring.topology import SYSTEM_GROUP
 
 pytestmark = pytest.mark.long
@@ -60,6 +80,23 @@ def test_the_surviving_node_becomes_a_new_cluster(tmp_path: Path, engine_kind: s
         assert load_state(node.engine, SYSTEM_GROUP).revision == 2
         replica = next(each for each in inspect_node(node).replicas if each.group == GROUP)
         assert (replica.last_index, replica.applied_index) == (ENTRIES, 0)
+
+
+def test_survivors_forget_the_past_only_of_a_node_that_has_lost_data(tmp_path: Path) -> None:
+    """The plan allows for what the restored node `b` lacks. It relies on `c`, which must still prove its disk."""
+    paths = [make_node(tmp_path / name, "sqlite", name) for name in "abc"]
+    with write_to(paths[0] / "engine", "sqlite") as (_, batch):
+        for peer in "bc":
+            reported = ReportedPosition.of_own_engine(peer, 9, 1, EnginePosition(ENGINE_ID, 500))
+            batch.put(reported_position_key(peer), reported.encode())
+            batch.put(member_key(peer), add_checksum(encode(member(peer, generation=9))))
+    change(paths[2], "sqlite", keyspace.vote_key(GROUP), b"damaged")
+    (paths[1] / POSITION_FILE).unlink()
+    apply_to(paths[0], make_plan(paths))
+    with open_stopped_node(paths[0]) as node:
+        assert load_reported_positions(node.engine).keys() == {"c"}
+        known = [(each.node, each.generation) for each in load_known_members(node.engine)]
+        assert known == [(member("b").node, 0), (member("c").node, 9)]
 
 
 def test_a_plan_can_be_applied_again(tmp_path: Path, engine_kind: str) -> None:
@@ -121,7 +158,7 @@ def test_unusable_folders_are_refused(tmp_path: Path) -> None:
     holder.close()
     for file in (used / "engine").iterdir():
         file.unlink()
-    with pytest.raises(UnusableDirectory, match="The node has no data left"), open_stopped_node(used):
+    with pytest.raises(UnusableDirectory, match="the node has no data left"), open_stopped_node(used):
         pass
     new = DataDirectory(tmp_path / "new")
     new.open_identity(name="n", cluster="c", engine="sqlite")
