@@ -1,6 +1,7 @@
 """Lost, copied and restored disks: real nodes detect each, and their error messages name the next step."""
 
 import json
+import re
 import shutil
 import signal
 from collections.abc import Iterator, Sequence
@@ -17,6 +18,8 @@ from ringhold.node.quorum_recovery.inspection import open_stopped_node
 from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition, new_engine_id, read_position_file
 
 pytestmark = pytest.mark.long
+
+DELETE_NOTHING = re.compile(r"delete (nothing|no data)", re.IGNORECASE)
 
 
 @pytest.fixture
@@ -71,7 +74,7 @@ def test_a_copy_that_lacks_nothing_replaces_its_original(two: Sequence[NodeProce
         assert node.wait() == 1
     finally:
         copy.kill()
-    assert "delete nothing" in node.output.lower()
+    assert DELETE_NOTHING.search(node.output)
 
 
 @pytest.mark.exhaustive
@@ -95,7 +98,7 @@ def test_restarted_copies_of_a_stopped_cluster_stop_no_original(two: Sequence[No
             finally:
                 copy.kill()
     assert generation_of(copies[0]) > generation_of(two[0])
-    assert copies[0].output.lower().count("delete nothing") >= 6
+    assert len(DELETE_NOTHING.findall(copies[0].output)) >= 6
     for node in two:
         with Client([node.grpc]) as client:
             assert client.get("after the copy").value == b"kept"

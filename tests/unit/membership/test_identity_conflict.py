@@ -46,12 +46,12 @@ def test_the_error_for_a_copy_names_the_other_address() -> None:
 
 
 def test_the_error_for_an_old_disk_says_how_to_rebuild_the_node() -> None:
-    """It names both generations and the folder to move. It may be the good one, so it is kept."""
+    """It names both generations and the mark to set. The engine may be the good one, so it is kept."""
     message = str(conflict_with_member(OWN, replace(OWN, generation=9), is_blank=False))
     assert "the other nodes know generation 9 of this node, but here it is 4" in message
     assert "old state of the disk" in message
-    assert "move 'engine/' out of this directory and start the node again" in message
-    assert "Delete nothing" in message
+    assert "deleting its file 'synced-position'. If a majority" in message
+    assert "Delete no data" in message
 
 
 def test_a_node_without_replicas_can_continue_with_a_higher_generation() -> None:
