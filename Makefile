@@ -143,7 +143,7 @@ HELP_GROUPS := \
 	$(EVERYDAY_GROUP); \
 	Install programs: .*-tools; \
 	More tests: test-.* types layers coverage mutants; \
-	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
+	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes lost-disks-test; \
 	Release: release release-check audit workflows-check dist dist-test release-fixtures surface; \
 	Tests with other programs: .*-test openapi-check; \
 	Measure: bench performance drill demo-scale; \
@@ -237,13 +237,14 @@ NEEDS_ALL_CORES := tests/cluster/membership/test_large_cluster.py
 # `make upgrade-crashes` runs the one that is left out.
 UPGRADE_TESTS := tests/cluster/upgrades/test_rolling_upgrade.py tests/cluster/upgrades/test_upgrade_from_level_2.py \
 	$(filter-out %/test_upgrade_crashes.py,$(sort $(wildcard tests/releases/test_*.py)))
+LOST_DISKS_TESTS := tests/cluster/disks/test_lost_disks.py
 # Hosts x nodes on each.
 LARGE_CLUSTERS := 4x3 8x3
 
 .PHONY: test-exhaustive
 test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
 	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --timeout=1800 --durations=25 \
-		$(addprefix --ignore=,$(NEEDS_ALL_CORES) $(UPGRADE_TESTS)) tests
+		$(addprefix --ignore=,$(NEEDS_ALL_CORES) $(UPGRADE_TESTS) $(LOST_DISKS_TESTS)) tests
 	$(PYTEST) $(SIDE_BY_SIDE) -m exhaustive --every=1 $(UPGRADE_TESTS)
 	for size in $(LARGE_CLUSTERS); do LARGE_CLUSTER=$$size $(PYTEST) -m exhaustive $(NEEDS_ALL_CORES); done
 
@@ -256,7 +257,7 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 	chart-test grpc-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
 	kubernetes-test image-test test-other-python test-lowest test-newest \
 	test-properties sim sim-links sim-crashes sim-transactions \
-	upgrade-crashes power durability chaos runbooks-test openapi-check fuzz drill
+	upgrade-crashes lost-disks-test power durability chaos runbooks-test openapi-check fuzz drill
 
 # The doses of `make release`. A stage that is not listed runs whole. CI runs test and test-long whole for each commit.
 ifeq ($(DOSE),small)
@@ -382,6 +383,10 @@ scenarios: installed ## Renew the expected output of the Raft scenarios; git dif
 .PHONY: upgrade-crashes
 upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both engines.
 	$(PYTEST) --numprocesses=$(WORKERS) -m exhaustive --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
+
+.PHONY: lost-disks-test
+lost-disks-test: installed ## Follow the runbook after every combination of lost, incomplete and restored disks.
+	$(PYTEST) --numprocesses=$(WORKERS) $(ALL_TIERS) --timeout=900 $(LOST_DISKS_TESTS)
 
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the data directories that tests/releases/fixtures lacks.
