@@ -5,7 +5,7 @@ from zoneinfo import available_timezones
 
 import pytest
 from model.cluster import client_of
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest, Set
 from ringhold.api._internal.documents.edits import NAMED_ZONES_MAX
@@ -20,7 +20,7 @@ def _unknown_log_times(monkeypatch):
 
 async def outlast_deduplication():
     """From now on, a partition refuses an anchor that is not its log time."""
-    await asyncio.sleep(600)
+    await pass_time(600)
 
 
 @pytest.mark.usefixtures("_unknown_log_times")
