@@ -4,13 +4,13 @@ Operations are retried in *groups* (retry_groups.py). Each attempt first fetches
 lack, and then sends all incomplete groups that have one. A group is *named* if the caller gave its ID but no anchor.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation
-from .calls import ENDPOINT_FAILURES, Call, CallContext, Effect, Fail, Finish
+from .calls import Call, CallContext, Effect, Fail, Finish
 from .earlier_nodes import explained
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
@@ -108,20 +108,31 @@ class BatchCall(Call[list[OperationResult]]):
         if len(response.results) != sum(len(group.keys) if group.is_named else 1 for group in self._sent):
             return self._handle_preparation_error(wrong_number_of_results(), now)
         results = iter(response.results)
+        failure = self._record_errors([self._take_anchor(group, results, now) for group in self._sent], now)
         # A group that still has no anchor is left out of the next attempt, and requests one again after it.
-        for group in self._sent:
-            assert isinstance(group.retries, MutationRetryState)
-            if group.is_named:
-                group.record_wanted_anchor({at: self._error_of(at, next(results), now) for at in group.keys})
-                continue
-            result = next(results)
-            error = self._error_of(group.positions[0], result, now) if result.HasField("error") else None
-            if error is None:
-                self._context.routing.observe_header(result.get.header, self._address, now)
-                group.retries.set_anchor(result.get.header.log_time_ms)
-            elif not group.retries.take_anchor_of_read(error):
-                group.retries.record_anchor_error(error)
-        return self._next_step(now)
+        if any(not group.is_complete and not group.needs_anchor for group in self._groups):
+            return self._next_step(now)
+        self._has_requested_anchors = False
+        return self._finish_or_retry(failure, now)
+
+    def _take_anchor(
+        self, group: RetryGroup, results: Iterator[kv_pb2.OperationResult], now: float
+    ) -> RingholdError | None:
+        """Takes the group's part of the results. Returns the error that requires a retry, if any."""
+        assert isinstance(group.retries, MutationRetryState)
+        if group.is_named:
+            errors = {at: self._error_of(at, next(results), now) for at in group.keys}
+            group.record_wanted_anchor(errors)
+            return next(filter(is_transient, errors.values()), None) if group.needs_anchor else None
+        result = next(results)
+        error = self._error_of(group.positions[0], result, now) if result.HasField("error") else None
+        if error is None:
+            self._context.routing.observe_header(result.get.header, self._address, now)
+            group.retries.set_anchor(result.get.header.log_time_ms)
+        elif not group.retries.take_anchor_of_read(error):
+            group.retries.record_anchor_error(error)
+            return error
+        return None
 
     def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[list[OperationResult]]:
         """Handles a failed request for the topology or for anchors. No mutation was sent with it."""
@@ -164,13 +175,17 @@ class BatchCall(Call[list[OperationResult]]):
             return self._handle_error(wrong_number_of_results(), now)
         received = dict(zip(positions, response.results, strict=True))
         errors = [group.record_results(self._results_of(group, received, now)) for group in self._sent]
+        return self._finish_or_retry(self._record_errors(errors, now), now)
+
+    def _record_errors(self, errors: Sequence[RingholdError | None], now: float) -> RingholdError | None:
+        """Takes the error of each group in a response, None for one that needs no retry, and returns the first.
+
+        If the endpoint has served no group, the routing hears of that error as if the whole request had failed.
+        """
         failures = [error for error in errors if error is not None]
-        if len(failures) == len(errors):  # the endpoint has completed nothing, so it may be the cause
-            if failures[0].reason in ENDPOINT_FAILURES:
-                self._context.routing.mark_unreachable(self._address, now)
-            else:
-                self._context.routing.observe_error(None, self._address, failures[0], now)
-        return self._finish_or_retry(failures[0] if failures else None, now)
+        if len(failures) == len(errors):
+            self._context.routing.observe_error(None, self._address, failures[0], now)
+        return failures[0] if failures else None
 
     def _results_of(
         self, group: RetryGroup, received: Mapping[int, kv_pb2.OperationResult], now: float
@@ -200,8 +215,7 @@ class BatchCall(Call[list[OperationResult]]):
         return error
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[list[OperationResult]]:
-        # A new ReadRetryState returns the error unless it is transient.
-        if ReadRetryState().record_error(error) is not None and all(group.has_no_effect for group in self._groups):
+        if not is_transient(error) and all(group.has_no_effect for group in self._groups):
             return Fail(error)
         errors = [group.record_error(error) for group in self._sent]
         return self._finish_or_retry(next(filter(None, errors), None), now)
@@ -221,6 +235,11 @@ class BatchCall(Call[list[OperationResult]]):
                 group.record_deadline()
             results.update(group.results)
         return Finish([results[position] for position in range(len(self._operations))])
+
+
+def is_transient(error: RingholdError) -> bool:
+    """Whether a read would be retried after this error."""
+    return ReadRetryState().record_error(error) is None
 
 
 def list_items_in(request: object) -> int:

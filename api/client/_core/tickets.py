@@ -18,7 +18,6 @@ from ...errors import Reason
 from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from ..results import Record
 from .calls import (
-    ENDPOINT_FAILURES,
     QUEUED_KEYS_MAX,
     AttemptFailed,
     Call,
@@ -29,6 +28,7 @@ from .calls import (
     ResponseReceived,
     SendRequest,
 )
+from .routing import ENDPOINT_FAILURES
 
 RENEW_S = 0.5
 """A request waits for at most this time, and the ticket is renewed on the other nodes in between. A node keeps it for
