@@ -333,3 +333,35 @@ async def test_the_watchdog_asks_other_witnesses_than_the_endpoint_that_has_answ
         assert now < 8.0
         await host.probes.pop()()
         now += LEADER_RECHECK_S
+
+
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize(("idle_s", "is_connection_dead"), [(5.0, False), (100.0, False), (100.0, True)])
+def test_an_idle_client_returns_to_its_balancer_after_all_nodes_have_moved(kind, idle_s, is_connection_dead):
+    """Each of the old addresses has answered later than the balancer."""
+    network = used_network(9, failures := {})
+    network.pass_time(idle_s)
+    failures |= silent_nodes(9)
+    if is_connection_dead:
+        Balancer(network, "NO_ANSWER")
+    assert succeeds(network, kind)
+
+
+def test_one_failed_node_does_not_send_a_call_to_the_balancer():
+    """Its connection may lead to the same node."""
+    network = used_network(3, failures := {})
+    failures |= {"n2:1": "NO_ANSWER", SERVICE: "NO_ANSWER"}
+    assert succeeds(network, "get", within_s=1.1)
+
+
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("reason", ["NO_PEERS", "NO_QUORUM", "TIMED_OUT", "NOT_READY"])
+def test_a_call_tries_its_endpoints_although_the_only_ready_one_suspects_them(kind, reason):
+    isolated = topology(3, has_leader=False)
+    isolated.nodes[1].liveness = isolated.nodes[2].liveness = cluster_pb2.LIVENESS_SUSPECT
+    for seed in range(5):
+        failure_at = {"n0:1": reason}.get
+        network = ScriptedNetwork(
+            endpoints=["n0:1", "n1:1"], topology=lambda: isolated, failure_at=failure_at, seed=seed
+        )
+        assert succeeds(network, kind, within_s=1.0), seed
