@@ -3,6 +3,9 @@
 import heapq
 import random
 
+import grpc
+
+from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
@@ -15,10 +18,15 @@ ROUND_TRIP_S = 0.001
 NO_CONNECTION = ("NO_ANSWER", "NO_ENDPOINT")
 
 
+def bare_error(code):
+    return from_rpc_error(grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), "no"))
+
+
 class ScriptedNetwork:
     """The `Prober` of `core`. `failure_at(address)` is the reason for which a request fails at `now`, if any.
 
-    NO_ANSWER stands for an address that drops packets, and NO_ENDPOINT for one that refuses connections.
+    NO_ANSWER stands for an address that drops packets, and NO_ENDPOINT for one that refuses connections. A
+    `grpc.StatusCode` stands for another gRPC service, which answers every request with that code.
     """
 
     def __init__(self, *, endpoints, topology, failure_at, seed=0, config=None):
@@ -63,6 +71,8 @@ class ScriptedNetwork:
         self.sent_to.append(send.address)
         failure = self.failure_at(send.address)
         self.pass_time(min(send.timeout_s, send.silence_s) if failure == "NO_ANSWER" else ROUND_TRIP_S)
+        if isinstance(failure, grpc.StatusCode):
+            return AttemptFailed(bare_error(failure))
         if isinstance(send.request, TopologyRequest) and failure not in (*NO_CONNECTION, "NOT_LOCAL"):
             return ResponseReceived(self.topology())
         return AttemptFailed(error(failure)) if failure else ResponseReceived(METHODS[type(send.request)].response())

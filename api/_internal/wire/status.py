@@ -54,6 +54,17 @@ LOGGED_REFUSALS = frozenset(
 )
 """Refusals that come from the group's log."""
 
+CODE_REFUSALS = frozenset(
+    {
+        Reason.UNIMPLEMENTED,
+        Reason.UNAUTHENTICATED,
+        Reason.PERMISSION_DENIED,
+        Reason.KEY_NOT_FOUND,
+        Reason.MESSAGE_MALFORMED,
+    }
+)
+"""The final errors that a server's gRPC code alone can stand for."""
+
 
 class FailedCall(Protocol):
     """The common part of the errors of grpc and grpc.aio."""
@@ -143,7 +154,16 @@ def from_rpc_error(error: grpc.RpcError) -> RingholdError:
     The latter are `InDoubt` (NO_ANSWER, CONNECTION_LOST, UNKNOWN) if the call may have reached a node, and
     `Unavailable` (NO_ENDPOINT) if no node processed it.
     """
-    return _from_details(error) or _from_code(cast("FailedCall", error))
+    if (detailed := _from_details(error)) is not None:
+        return detailed
+    bare = _from_code(cast("FailedCall", error))
+    bare._is_bare = True  # noqa: SLF001
+    return bare
+
+
+def is_bare_refusal(error: RingholdError) -> bool:
+    """Whether a server has refused a call with only a gRPC code, so that it may be another service than Ringhold."""
+    return error._is_bare and error.reason in CODE_REFUSALS  # noqa: SLF001
 
 
 def _from_details(error: grpc.RpcError) -> RingholdError | None:

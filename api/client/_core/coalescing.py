@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Protocol
 
+from ..._internal.wire.status import is_bare_refusal
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS
@@ -230,6 +231,8 @@ class CoalescingQueue:
 def event_for_call_error(operation: CoalescedOperation, error: RingholdError) -> Event | None:
     """The event for an operation whose Batch failed as a whole. None if it must be sent alone."""
     if error.reason == Reason.BATCH_TOO_LARGE or (error.reason == Reason.MESSAGE_TOO_LARGE and operation.kind == "get"):
+        return None
+    if is_bare_refusal(error):  # a copy would pass for a node's answer
         return None
     if error.reason == Reason.MESSAGE_TOO_LARGE:  # it may be the response that was too large
         message = f"the mutation may or may not have been applied: the answer to a batch was lost: {error.message}"

@@ -3,7 +3,9 @@
 from dataclasses import dataclass, field
 from typing import Any
 
+import grpc
 import pytest
+from support.scripted_network import bare_error
 
 from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.client._core.calls import AttemptFailed, Event, ResponseReceived, SendRequest
@@ -254,6 +256,12 @@ def test_the_operations_of_a_batch_that_is_too_large_are_sent_alone() -> None:
     """Nothing was applied. The node has a lower limit than the client expects."""
     call, futures = sent_together(busy_queue(), get(b"a"), put(b"b"))
     call.fail(InvalidRequest("BATCH_TOO_LARGE", "at most 1 operation"))
+    assert [future.results for future in futures] == [[None], [None]]
+
+
+def test_the_operations_of_a_batch_that_another_service_may_have_refused_are_sent_alone() -> None:
+    call, futures = sent_together(busy_queue(), get(b"a"), put(b"b"))
+    call.fail(bare_error(grpc.StatusCode.UNIMPLEMENTED))
     assert [future.results for future in futures] == [[None], [None]]
 
 

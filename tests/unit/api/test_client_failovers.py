@@ -2,9 +2,10 @@
 
 from itertools import pairwise
 
+import grpc
 import pytest
 from support.client_core import error
-from support.scripted_network import ScriptedNetwork
+from support.scripted_network import ScriptedNetwork, bare_error
 from support.virtual_time import virtual_time
 
 from ringhold import ClientConfig, Set
@@ -365,3 +366,42 @@ def test_a_call_tries_its_endpoints_although_the_only_ready_one_suspects_them(ki
             endpoints=["n0:1", "n1:1"], topology=lambda: isolated, failure_at=failure_at, seed=seed
         )
         assert succeeds(network, kind, within_s=1.0), seed
+
+
+REFUSALS = ["UNIMPLEMENTED", "UNAUTHENTICATED", "PERMISSION_DENIED", "NOT_FOUND", "INVALID_ARGUMENT", "INTERNAL"]
+
+
+@pytest.mark.parametrize("kind", CALLS)
+@pytest.mark.parametrize("code", REFUSALS)
+def test_no_call_fails_for_another_service_at_the_addresses_of_the_nodes(kind, code):
+    network = new_network(3, dict.fromkeys(silent_nodes(3), grpc.StatusCode[code]))
+    while network.now < 20:
+        assert succeeds(network, kind, within_s=0.1)
+        network.pass_time(0.5)
+    assert 0 < network.sent_to.count("n2:1") < 12, "it is tried ever more rarely"
+
+
+def test_an_idle_client_leaves_a_service_that_has_taken_over_the_address_of_its_leader():
+    network = used_network(3, failures := {})
+    assert succeeds(network, "get")
+    network.pass_time(100.0)
+    failures["n2:1"] = grpc.StatusCode.UNIMPLEMENTED
+    assert succeeds(network, "get", within_s=0.1)
+
+
+def test_a_bare_refusal_is_final_at_a_given_endpoint_and_at_a_node_that_has_served():
+    """The one is a mistake of the application, and the other a node of an earlier release."""
+    network = new_network(3, {SERVICE: grpc.StatusCode.UNIMPLEMENTED})
+    assert network.run(CALLS["get"](network.core))[0].error.reason == "UNIMPLEMENTED"
+    assert network.sent_to == [SERVICE]
+
+    network = used_network(3, {})
+    assert succeeds(network, "get")
+    call = CALLS["get"](network.core)
+    assert call.start(network.now).address == "n2:1"
+    assert isinstance(call.handle(AttemptFailed(bare_error(grpc.StatusCode.UNIMPLEMENTED)), network.now), Fail)
+
+
+def test_the_refusal_of_a_node_is_final_at_its_first_call():
+    network = used_network(3, {"n2:1": "PERMISSION_DENIED"})
+    assert network.run(CALLS["get"](network.core))[0].error.reason == "PERMISSION_DENIED"
