@@ -467,6 +467,7 @@ USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",
     "api/_internal/redirects.py",
+    "api/_internal/wire/status.py",
     "api/backup/restore_plans.py",
     "api/backup/restoring.py",
     "api/bulk/export_pages.py",
