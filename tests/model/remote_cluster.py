@@ -59,6 +59,8 @@ class RemoteCluster(ModelCluster):
         self.machines = list(self._machines.values())
         self.hides_nodes = False
         """Whether the nodes' own addresses drop the packets of clients."""
+        self.streams: list[tuple[str, asyncio.Task[Any]]] = []
+        """The machine and the handler of each stream of watches so far."""
         self._unreachable: set[Process] = set()  # the processes that no packet of a client or balancer reaches
         self._killed: dict[Process, asyncio.Future[None]] = {}
         self._balancers: dict[str, Balancer] = {}
@@ -216,6 +218,8 @@ class RemoteChannel(Channel):
         context: CallContext = arguments[-1]
         context.write = partial(self._write, process, context.write)  # type: ignore[method-assign]
         served = process.run(asyncio.ensure_future, handler)
+        if kind == "watch":
+            self._cluster.streams.append((process.name, served))
         try:
             await asyncio.wait([served, closed], return_when=asyncio.FIRST_COMPLETED)
         finally:

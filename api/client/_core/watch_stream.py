@@ -7,6 +7,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import count
 
 from ..._internal.wire.status import from_operation_error
@@ -14,7 +15,7 @@ from ..._internal.wire.watch_token import WatchToken, decode_watch_token
 from ...errors import Reason, RingholdError, TimedOut, error_for
 from ...limits import KIB, MIB
 from ...proto.ringhold.v1.kv_pb2 import Change, WatchRequest, WatchResponse
-from .calls import AttemptFailed, CallContext, Effect, Event, ReadCall
+from .calls import AttemptFailed, CallContext, Effect, Event, Finish, ReadCall
 from .retry_state import more_informative, without_doubt
 
 UNREAD_BYTES_MAX = MIB
@@ -57,6 +58,9 @@ class WatchMultiplexer:
         self._ids = count(1)
         self._send: Callable[[WatchRequest], None] | None = None
         self._is_running = False
+        self.has_other_node: Callable[[], bool] | None = None
+        """Set while the stream's node is provisional. The stream ends once this is true, and the next one is final."""
+        self.has_moved = False
 
     # For readers
 
@@ -118,8 +122,10 @@ class WatchMultiplexer:
                 self._request(watch)
 
     def accept(self, response: WatchResponse) -> bool:
-        """Handles a response, and returns whether the stream is still needed. If not, the caller must end it."""
+        """Handles a response, and returns whether this stream is still needed. If not, the caller must end it."""
         with self._lock:
+            should_move = self._should_move_after(response)
+            self.has_moved |= should_move
             if response.HasField("progress"):
                 self._remove_closed()
                 token, excluded = response.progress.token, set(response.progress.excluded_watch_ids)
@@ -128,16 +134,18 @@ class WatchMultiplexer:
                         watch.token = token
             elif response.watch_id in self._watches:
                 self._deliver(self._watches[response.watch_id], response)
-            if not self._watches:
+            is_needed = bool(self._watches) and not should_move
+            if not is_needed:
                 self._send = None
-            return bool(self._watches)
+            return is_needed
 
-    def interrupt(self, failure: RingholdError, now: float) -> None:
-        """Records that the stream has failed, or could not be opened."""
+    def interrupt(self, failure: RingholdError | None, now: float) -> None:
+        """Records that the stream has ended or could not be opened, and why, if that was a failure."""
         with self._lock:
             self._send = None
             for watch in self._watches.values():
-                watch.failure = more_informative(watch.failure, without_doubt(failure))
+                if failure is not None:
+                    watch.failure = more_informative(watch.failure, without_doubt(failure))
                 if watch.unanswered_since is None:
                     watch.unanswered_since = now
                     watch.wake()
@@ -149,6 +157,13 @@ class WatchMultiplexer:
             for watch in list(self._watches.values()):
                 watch.error = error
                 self._remove(watch)
+
+    def _should_move_after(self, response: WatchResponse) -> bool:
+        """A watch's first response comes too early, when only the nearest nodes have answered their probes."""
+        if self.has_other_node is None:
+            return False
+        watch = self._watches.get(response.watch_id)
+        return (watch is None or watch.unanswered_since is None) and self.has_other_node()
 
     def _deliver(self, watch: WatchState, response: WatchResponse) -> None:
         if response.HasField("error"):
@@ -191,11 +206,25 @@ def silent_stream() -> AttemptFailed:
 
 
 class WatchStreamCall(ReadCall[None]):
-    """Chooses nodes for the stream as for a read. An attempt lasts until the stream fails or is no longer needed."""
+    """Chooses nodes for the stream as for a read. An attempt lasts until the stream fails or is no longer needed.
+
+    A new client can only choose the endpoint that it was given, and a stream may last as long as the application. So
+    the stream moves once, after probes have found other nodes, or all clients would keep theirs on the same one.
+    """
 
     def __init__(self, context: CallContext, watches: WatchMultiplexer) -> None:
         super().__init__(context, None, CALL_S_MAX, WatchRequest(), lambda *_: None)
         self._watches = watches
+
+    def _attempt(self, now: float) -> Effect[None]:
+        routing, send = self._context.routing, super()._attempt(now)
+        is_provisional = routing.awaits_first_probes() and not self._watches.has_moved
+        self._watches.has_other_node = partial(routing.has_untried, {self._address}, now) if is_provisional else None
+        return send
+
+    def _handle_response(self, _response: None, now: float) -> Effect[None]:
+        self._watches.interrupt(None, now)
+        return Finish(None)
 
     def handle(self, event: Event, now: float) -> Effect[None]:
         if isinstance(event, AttemptFailed):
