@@ -351,6 +351,7 @@ def test_an_idle_client_returns_to_its_balancer_after_all_nodes_have_moved(kind,
 def test_one_failed_node_does_not_send_a_call_to_the_balancer():
     """Its connection may lead to the same node."""
     network = used_network(3, failures := {})
+    network.pass_time(100.0)
     failures |= {"n2:1": "NO_ANSWER", SERVICE: "NO_ANSWER"}
     assert succeeds(network, "get", within_s=1.1)
 

@@ -361,3 +361,15 @@ def test_an_answer_from_a_node_that_is_not_the_known_leader_requests_the_topolog
     routing.update_topology(topology(node("a"), leader=leader), "x:1", 0.0)
     routing.observe_served(0, address)
     assert routing.claim_topology_refresh(1.0) == refreshes
+
+
+@pytest.mark.parametrize(("now", "expected"), [(5.9, "d:1"), (6.1, "balancer:1")])
+def test_after_several_failed_addresses_only_a_recent_answer_counts_more_than_a_balancer(now, expected) -> None:
+    """A given endpoint that was once the address of a node is no balancer."""
+    routing = new_routing("gone:1", "balancer:1")
+    routing.update_topology(topology(node("gone"), leader=None), "gone:1", 0.0)
+    routing.update_topology(topology(*map(node, "abcd"), leader=None), "gone:1", 0.0)
+    routing.mark_reachable("d:1", 1.0)
+    for address in ("a:1", "b:1"):
+        routing.mark_unreachable(address, now)
+    assert routing.choose_endpoint(None, {"a:1", "b:1"}, now) == expected
