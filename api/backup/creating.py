@@ -77,8 +77,14 @@ HOW_TO_RESUME = f"the backup is unfinished: add --resume within {LEASE_S / 60:.0
 HOW_TO_FINISH = "let it end, resume it, or delete that record; or add --during-restore to back up what is there"
 IS_STANDBY = "the cluster is a standby, which can have half of a transaction until it is promoted"
 HOW_TO_TAKE_OVER = (
-    "if this cluster replaces that one, restore it first, and then add --new-cluster once; otherwise use another place"
+    "if this cluster replaces that one, restore the backup unless it has the records already, and then add "
+    "--new-cluster once; otherwise use another place"
 )
+HOW_TO_TAKE_BACK = (
+    "if this cluster has taken that one's place, as after `ringhold recover`, check its records, and then add "
+    "--new-cluster once; otherwise use another place"
+)
+"""For a cluster that has made backups before. A restore would replace its records by older ones."""
 
 
 @loads_earlier_pickles
@@ -224,9 +230,8 @@ def begin_backup(
         origin = continued_origin(destination, cluster_id, begun)
         if origin is None:
             if not options.new_cluster:
-                raise DestinationTaken(
-                    f"the newest backup in {destination} belongs to another cluster; {HOW_TO_TAKE_OVER}"
-                )
+                advice = HOW_TO_TAKE_OVER if begun.was_never_backed_up else HOW_TO_TAKE_BACK
+                raise DestinationTaken(f"the newest backup in {destination} belongs to another cluster; {advice}")
             note("making a full backup: the newest one belongs to another cluster")
             origin = BackupOrigin(cluster_id, took_over=True)
             parent = None
