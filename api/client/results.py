@@ -357,6 +357,10 @@ class NodeStatus:
       lag of a few seconds. It is None if this node or the responding node is too old to report lag.
     * `is_open`: whether the node serves other machines without a token or a certificate, with or without TLS. It is
       None if this node or the responding node is too old to report it.
+    * `authority_expires_in_s`: the time until a CA in the certificate's chain expires, which also makes the certificate
+      useless. It is None without TLS, and if this node or the responding node is too old to report it.
+    * `certificate_lacks_host`: whether clients reject the certificate at the node's gRPC address.
+    * `certificate_error`: why the node cannot use its changed TLS files, or empty.
     """
 
     node: Node
@@ -380,6 +384,9 @@ class NodeStatus:
     transactions: WaitingTransactions | None = None
     entries_behind: int | None = None
     is_open: bool | None = None
+    authority_expires_in_s: float | None = None
+    certificate_lacks_host: bool = False
+    certificate_error: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -488,6 +495,14 @@ class ContinuousBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class ExpiringUser:
+    """A user whose last token expires in `expires_in_s`, which is negative if it has expired."""
+
+    name: str
+    expires_in_s: float
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """The health and load of the cluster and its nodes.
 
@@ -504,6 +519,8 @@ class ClusterStatus:
     * `last_backup`: the latest known backup, or None.
     * `healing`: what automatic healing is waiting for, or None if the responding node is too old to report it.
     * `continuous_backup`: None unless the cluster has a continuous backup or is a standby.
+    * `system_voters`: the target nodes of the system group, or empty if the responding node is too old to report them.
+    * `expiring_users`: the users whose last token expires within 14 days, or has expired in the last 14.
     """
 
     cluster_name: str
@@ -523,6 +540,8 @@ class ClusterStatus:
     healing: Healing | None = None
     continuous_backup: ContinuousBackup | None = None
     copies: tuple[ReplicaCopy, ...] = ()
+    system_voters: tuple[str, ...] = ()
+    expiring_users: tuple[ExpiringUser, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

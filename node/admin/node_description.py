@@ -40,11 +40,15 @@ class FullestTable(NamedTuple):
 class ConnectionSecurity:
     """How the connections of the node are protected.
 
-    `certificate_expires_in_s` is None without TLS. `is_insecure` is true if other machines can connect without TLS.
-    `is_open_without_users` is true if they need neither a token nor a certificate while there is no user.
+    The first four fields are those of `NodeStatus` in cluster.proto. `is_insecure` is true if other machines can
+    connect without TLS. `is_open_without_users` is true if they need neither a token nor a certificate while there is
+    no user.
     """
 
     certificate_expires_in_s: float | None = None
+    authority_expires_in_s: float | None = None
+    certificate_lacks_host: bool = False
+    certificate_error: str = ""
     is_insecure: bool = False
     is_open_without_users: bool = False
 
@@ -104,6 +108,9 @@ def describe_node(
             for node_id, peer in transport.unreachable().items()
         ],
         certificate_expires_in_s=security.certificate_expires_in_s,
+        authority_expires_in_s=security.authority_expires_in_s,
+        certificate_lacks_host=security.certificate_lacks_host,
+        certificate_error=security.certificate_error,
         insecure=security.is_insecure,
         outcomes=sum(state.dedupe_records for state in states),
         outcome_bytes=sum(state.dedupe_bytes for state in states),

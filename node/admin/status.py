@@ -28,9 +28,10 @@ from ..replication.groups import Groups
 from ..router.leader_cache import IsReachable, LeaderCache
 from ..router.router import Router
 from ..router.scatter import ask_nodes
-from ..runtime.clock import Clock
+from ..runtime.clock import Clock, wall_clock_ms
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health
+from .expiring_tokens import expiring_users
 from .transfer_status import encode_transfer, node_name
 from .waiting_transactions import encode_transactions
 
@@ -200,6 +201,8 @@ class ClusterStatusCollector:
             last_backup=newest_backup(descriptions.values()),
             continuous_backup=reported_points(descriptions.values()),
             healing=report.healing,
+            system_voters=[node_name(topology, node_id) for node_id in topology.system_voters],
+            expiring_users=expiring_users(topology.access, wall_clock_ms()),
         )
 
     def _check_still_member(self, report: ClusterReport) -> None:
@@ -253,6 +256,11 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
         certificate_expires_in_s=(
             described.certificate_expires_in_s if described.HasField("certificate_expires_in_s") else None
         ),
+        authority_expires_in_s=(
+            described.authority_expires_in_s if described.HasField("authority_expires_in_s") else None
+        ),
+        certificate_lacks_host=described.certificate_lacks_host,
+        certificate_error=described.certificate_error,
         insecure=described.insecure,
         outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
         transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,

@@ -9,7 +9,7 @@ from ...api._internal.wire.slots import UNNAMED_SLOT
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
 from ...api.proto.ringhold.v1.cluster_pb2 import BackupSlot, CompletedBackup, ContinuousBackup
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.topology import SYSTEM_GROUP, Topology
 from ..replication.groups import Groups
 from ..statemachine.backup_commands import NUMBER_MAX
 from ..statemachine.journals import is_kept
@@ -32,6 +32,18 @@ def newest_backup(descriptions: Iterable[DescribeReply]) -> CompletedBackup | No
         return CompletedBackup.FromString(newest.last_backup) if newest.last_backup_index else None
     except DecodeError:
         return None  # a faulty node must not fail the status, which operators need to find it
+
+
+def needs_backup(groups: Groups, topology: Topology | None) -> bool:
+    """Whether this node leads records that someone would miss, so that the lack of any backup is worth an alert.
+
+    Users and a restore are the evidence that a cluster is not just for development. A standby's source has the backups.
+    """
+    has_users = topology is not None and bool(topology.access.users)
+    states = (groups.state_machine(group).state for group in groups.led_groups if group != SYSTEM_GROUP)
+    return any(
+        state.keys and state.mode.kind != GroupMode.KIND_STANDBY and (has_users or state.restore_id) for state in states
+    )
 
 
 def last_points(groups: Groups) -> ContinuousBackup:

@@ -117,6 +117,9 @@ def make_node(
         run_in_thread=run_in_thread,
         security=lambda: ConnectionSecurity(
             certificate_expires_in_s=checks.tls.expires_in_s if checks.tls else None,
+            authority_expires_in_s=checks.tls.authority_expires_in_s if checks.tls else None,
+            certificate_lacks_host=checks.tls.lacks_host if checks.tls else False,
+            certificate_error=checks.tls.reload_error if checks.tls else "",
             is_insecure=config.is_exposed,
             is_open_without_users=config.is_open_without_users,
         ),

@@ -1,9 +1,13 @@
 """Certificates of nodes and users, created as `ringhold certs` does."""
 
+from datetime import timedelta
 from pathlib import Path
 
-from ringhold.node.tls.creation import CertificateAuthority, create_authority
-from ringhold.node.tls.credentials import TlsFiles
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+
+from ringhold.node.tls.creation import CertificateAuthority, create_authority, new_certificate
+from ringhold.node.tls.credentials import TlsFiles, current_time
 from ringhold.node.tls.node_tls import NodeTls
 
 CLUSTER = "ringhold"
@@ -18,6 +22,18 @@ def certificates(folder: Path, *nodes: str, users: tuple[str, ...] = (), cluster
     for user in users:
         authority.create_user(user)
     return folder
+
+
+def shorten_authority(folder: Path, days: float) -> None:
+    """Sign the CA's certificate again, so that it ends before those that it has signed, as other tools allow."""
+    authority, now = CertificateAuthority.load(folder), current_time()
+    old = authority.certificate
+    builder = new_certificate(old.subject, old.subject, authority.key, now, now + timedelta(days))
+    for each in old.extensions:
+        if not isinstance(each.value, x509.SubjectKeyIdentifier):
+            builder = builder.add_extension(each.value, each.critical)
+    signed = builder.sign(authority.key, hashes.SHA256())
+    (folder / "ca.crt").write_bytes(signed.public_bytes(serialization.Encoding.PEM))
 
 
 def files_of(folder: Path, name: str) -> TlsFiles:

@@ -206,13 +206,20 @@ def unreachable_lines(status: "ClusterStatus") -> "Iterator[Text]":
 def security_lines(status: "ClusterStatus") -> "Iterator[Text]":
     """The nodes whose certificates expire soon, and those that accept unencrypted connections."""
     for each in status.nodes:
-        left_s = each.certificate_expires_in_s
+        left_s = chain_expires_in_s(each)
         if left_s is not None and left_s < CERTIFICATE_S_MIN:
             when = f"expires in {count_text(int(left_s // DAY_S), 'day')}" if left_s > 0 else "has expired"
-            yield styled(f"the certificate of {each.node.name} {when}", "yellow" if left_s > 0 else "bold red")
+            what = "the CA" if left_s == each.authority_expires_in_s else "the certificate"
+            yield styled(f"{what} of {each.node.name} {when}", "yellow" if left_s > 0 else "bold red")
     insecure = [each.node.name for each in status.nodes if each.insecure]
     if insecure:
         yield styled(f"without TLS, and open to other machines: {', '.join(insecure)}", "yellow")
+
+
+def chain_expires_in_s(status: "NodeStatus") -> float | None:
+    """The time until a node's certificate expires, or one of its CAs. None without TLS."""
+    times = (status.certificate_expires_in_s, status.authority_expires_in_s)
+    return min((each for each in times if each is not None), default=None)
 
 
 def open_names(status: "ClusterStatus") -> list[str]:
@@ -304,7 +311,7 @@ COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "outcomes": (True, True, lambda each: str(each.outcomes.count) if each.outcomes else "-"),
     "engine": (True, True, lambda each: each.engine),
     "version": (True, True, lambda each: each.version),
-    "certificate": (True, True, lambda each: certificate_text(each.certificate_expires_in_s)),
+    "certificate": (True, True, lambda each: certificate_text(chain_expires_in_s(each))),
     "up": (False, True, lambda each: uptime_text(each.uptime_s)),
 }
 """The columns of the node table: whether it is hidden by default, whether it needs an answer of the node, its text."""

@@ -3,8 +3,8 @@
 Names end with their unit (`_seconds`, `_bytes`, `_ratio`). Counters are served with `_total`.
 
 Every series exists from the start. Prometheus computes a rate from two samples, so it misses the errors with which a
-series begins, and these may be all of an outage. Values of labels come from the code, or are the names of nodes
-and the prefixes of quotas.
+series begins, and these may be all of an outage. Values of labels come from the code, or are the names of nodes,
+the prefixes of quotas and dates.
 """
 
 import asyncio
@@ -20,8 +20,9 @@ from ....api.errors import Reason
 from ....api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
 from ....gossip.core.member import MemberState
 from ....ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
+from ...admin.expiring_tokens import expiring_users_by_day
 from ...admin.replica_survey import ReplicaSurvey, survey_replicas
-from ...backups.last_backup import last_backup, last_points
+from ...backups.last_backup import last_backup, last_points, needs_backup
 from ...memory_budget import resident_bytes
 from ...node import RunningNode
 from ...peers.unauthenticated_callers import UnauthenticatedCallers
@@ -29,7 +30,7 @@ from ...rebalance.healer import Healer
 from ...rebalance.healing_forecast import HealingForecast
 from ...rebalance.healing_rules import BLOCKING_REASONS
 from ...replication.leader_transfer import BLOCKERS
-from ...runtime.clock import Clock
+from ...runtime.clock import Clock, wall_clock_ms
 from ...runtime.event_loop import idle_s
 from ...storage.engine import Engine
 from ...storage.replica_records import DAMAGED, GONE, INSTALLING
@@ -85,7 +86,7 @@ class NodeCollector:
         sections = (
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
-            (self._transactions(described.transactions), self._quotas()),
+            (self._transactions(described.transactions), self._quotas(), self._credentials(described)),
             (healing_metrics(topology, node.rebalancing.healer, node.rebalancing.healing_forecast),),
         )
         for section in sections:
@@ -198,9 +199,6 @@ class NodeCollector:
         yield gauge("ringhold_ready", "1 if the node is ready, as `/health/ready` reports it.", int(is_ready))
         skew = "How far the node's wall clock is ahead of the median of all machines. Credentials expire by it."
         yield gauge("ringhold_clock_skew_seconds", skew, described.clock_skew_s)
-        if described.HasField("certificate_expires_in_s"):
-            expiry = "Time until the certificate of this node expires."
-            yield gauge("ringhold_certificate_expires_in_seconds", expiry, described.certificate_expires_in_s)
         yield gauge("ringhold_topology_epoch", "Epoch of the topology that the node uses.", described.topology_epoch)
         yield gauge("ringhold_partitions_led", "Partitions whose leader is on this node.", led)
         yield gauge("ringhold_keys", "Records in partitions that the node leads.", described.keys)
@@ -361,11 +359,26 @@ class NodeCollector:
         differs = "1 while the node `replica` has other records than the partition's other replicas."
         yield gauge("ringhold_replica_differs", differs, suspects, labels=["partition", "replica", "keys"])
 
+    def _credentials(self, described: DescribeReply) -> Iterable[Family]:
+        if described.HasField("certificate_expires_in_s"):
+            left_s = described.certificate_expires_in_s
+            if described.HasField("authority_expires_in_s"):
+                left_s = min(left_s, described.authority_expires_in_s)
+            expiry = "Time until the certificate of this node expires, or a CA in its chain."
+            yield gauge("ringhold_certificate_expires_in_seconds", expiry, left_s)
+        if (topology := self._node.topology_store.current) is not None:
+            users = expiring_users_by_day(topology.access, wall_clock_ms())
+            last = "Users whose last token expires on this day in UTC, for today and about three more weeks."
+            yield gauge("ringhold_expiring_users", last, users, labels=["day"])
+
     def _backups(self, described: DescribeReply) -> Iterable[Family]:
         """The backup metrics. They give times, not ages, because a node does not rely on its wall clock (P7)."""
         _, backup = last_backup(self._node.groups)
         completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
+        is_needed = needs_backup(self._node.groups, self._node.topology_store.current)
+        needed = "1 if the node leads records of a cluster that has users or was restored, and is no standby."
+        yield gauge("ringhold_backup_needed", needed, int(is_needed))
         points = last_points(self._node.groups)
         oldest_ms = min((each.last_point_ms for each in points.slots), default=0)
         stored = "Unix time of the slowest slot's last restore point; 0 if none, or if not leading group 0."

@@ -52,7 +52,7 @@ def encrypt_key(folder: Path) -> None:
         (encrypt_key, "or the key is encrypted"),
         (write("ca.crt", "no certificate"), r"ca\.crt contains no certificate in PEM format"),
         (use_other_authority, r"the CA in .*ca\.crt has not signed .*n-1\.crt"),
-        (expire, r"n-1\.crt or its CA has expired; `ringhold certs create-node NAME --replace` renews it"),
+        (expire, r"n-1\.crt or its CA has expired; `ringhold certs create-node NAME --replace` renews"),
     ],
 )
 def test_unusable_files_are_refused(tmp_path: Path, break_files: BreakFiles, problem: str) -> None:

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from support.grpc_servers import SERVERS, MakeServer, add_tls_port
 from support.network_peers import wait_for
-from support.node_certificates import certificates, tls_of
+from support.node_certificates import certificates, shorten_authority, tls_of
 
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.tls import credentials, node_tls
@@ -218,3 +218,16 @@ def test_the_recommended_keys_are_accepted(tmp_path: Path) -> None:
     for key in (rsa.generate_private_key(65537, 2048), ec.generate_private_key(ec.SECP384R1())):
         replace_key(folder, key)
         assert tls_of(folder, "n-1").name == "n-1"
+
+
+def test_grpc_uses_the_first_copy_of_a_renewed_ca(tmp_path: Path) -> None:
+    """Python's library passes over an expired one. The time that a node reports depends on this rule of gRPC."""
+    folder = certificates(tmp_path / "certs", "n-1")
+    renewed = (folder / "ca.crt").read_bytes()
+    shorten_authority(folder, -0.01)
+    expired = (folder / "ca.crt").read_bytes()
+    (folder / "ca.crt").write_bytes(renewed + expired)
+    assert tls_of(folder, "n-1").authority_expires_in_s > 0
+    (folder / "ca.crt").write_bytes(expired + renewed)
+    with pytest.raises(CertificateError, match="remove the expired copy"):
+        tls_of(folder, "n-1")

@@ -142,7 +142,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "insecure", "is_open", "feature_level_max", "outcomes", "transactions", "entries_behind", "reluctant_for")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "authority_expires_in_s", "certificate_lacks_host", "certificate_error", "insecure", "is_open", "feature_level_max", "outcomes", "transactions", "entries_behind", "reluctant_for")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -158,6 +158,9 @@ class NodeStatus(_message.Message):
     DAMAGE_FOUND_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
+    AUTHORITY_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_LACKS_HOST_FIELD_NUMBER: _ClassVar[int]
+    CERTIFICATE_ERROR_FIELD_NUMBER: _ClassVar[int]
     INSECURE_FIELD_NUMBER: _ClassVar[int]
     IS_OPEN_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -180,6 +183,9 @@ class NodeStatus(_message.Message):
     damage_found: int
     unreachable: _containers.RepeatedCompositeFieldContainer[UnreachableNode]
     certificate_expires_in_s: float
+    authority_expires_in_s: float
+    certificate_lacks_host: bool
+    certificate_error: str
     insecure: bool
     is_open: bool
     feature_level_max: int
@@ -187,7 +193,7 @@ class NodeStatus(_message.Message):
     transactions: WaitingTransactions
     entries_behind: int
     reluctant_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OutcomeTables(_message.Message):
     __slots__ = ("count", "bytes", "fullest_ratio", "fullest_partition", "largest_user")
@@ -246,7 +252,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing", "copies")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing", "copies", "system_voters", "expiring_users")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -264,6 +270,8 @@ class StatusResponse(_message.Message):
     CONTINUOUS_BACKUP_FIELD_NUMBER: _ClassVar[int]
     HEALING_FIELD_NUMBER: _ClassVar[int]
     COPIES_FIELD_NUMBER: _ClassVar[int]
+    SYSTEM_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRING_USERS_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -281,7 +289,17 @@ class StatusResponse(_message.Message):
     continuous_backup: ContinuousBackup
     healing: Healing
     copies: _containers.RepeatedCompositeFieldContainer[ReplicaCopy]
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[ReplicaCopy, _Mapping]]] = ...) -> None: ...
+    system_voters: _containers.RepeatedScalarFieldContainer[str]
+    expiring_users: _containers.RepeatedCompositeFieldContainer[ExpiringUser]
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[ReplicaCopy, _Mapping]]] = ..., system_voters: _Optional[_Iterable[str]] = ..., expiring_users: _Optional[_Iterable[_Union[ExpiringUser, _Mapping]]] = ...) -> None: ...
+
+class ExpiringUser(_message.Message):
+    __slots__ = ("name", "expires_in_s")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    expires_in_s: float
+    def __init__(self, name: _Optional[str] = ..., expires_in_s: _Optional[float] = ...) -> None: ...
 
 class ReplicaCopy(_message.Message):
     __slots__ = ("partition", "target", "source", "is_running", "bytes_done", "bytes_total", "bytes_per_s", "remaining_s", "attempts", "is_stalled", "reason", "message")
