@@ -36,6 +36,8 @@ NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE")
 
 OTHER_HOST_CODES = (62, 64)
 """X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH."""
+EXPIRED_CODE = 10
+"""X509_V_ERR_CERT_HAS_EXPIRED."""
 
 PROXY_ADVICE = "If it is a tunnel or proxy, check that the node behind it is running"
 
@@ -182,6 +184,11 @@ def describe_tls_error(address: str, error: ssl.SSLError) -> Problem:
         text = (
             f"the certificate of {address} is for other hosts. Use one of them, or renew it with `ringhold certs "
             "create-node NAME HOST --replace`"
+        )
+    elif isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == EXPIRED_CODE:
+        text = (
+            f"the certificate of {address} has expired, or its CA has. Renew the certificate with `ringhold certs "
+            "create-node NAME --replace`, or rotate the CA as docs/operate/security.md describes"
         )
     elif isinstance(error, ssl.SSLCertVerificationError):
         text = f"the certificate of {address} is not accepted ({error.verify_message}). Set --tls-ca-file to its CA"

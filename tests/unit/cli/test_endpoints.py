@@ -1,6 +1,7 @@
 """The check of the endpoints before a command starts."""
 
 import asyncio
+import shutil
 import socket
 import socketserver
 import ssl
@@ -16,7 +17,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
-from support.node_certificates import certificates, tls_of
+from support.node_certificates import certificates, shorten_authority, tls_of
 
 from ringhold import AsyncClient, Tls
 from ringhold.api.cli.endpoints import UnusableEndpoints, check_endpoints
@@ -97,6 +98,8 @@ def test_tls_settings_that_do_not_fit(tmp_path: Path) -> None:
     folder = certificates(tmp_path / "certs", "n-1", users=("alice",))
     certificates(folder / "other")
     user = folder / "alice.crt", folder / "alice.key"
+    expired = shutil.copytree(folder, tmp_path / "expired")
+    shorten_authority(expired, -0.01)
     server = grpc.server(ThreadPoolExecutor(1), options=[("grpc.so_reuseport", 0)])
     tls_of_node = tls_of(folder, "n-1")
     with_tls, other_host = [
@@ -114,6 +117,7 @@ def test_tls_settings_that_do_not_fit(tmp_path: Path) -> None:
                 "connection. If it asks for a certificate, set --tls-cert-file and --tls-key-file$",
             ),
             (with_tls, Tls(folder / "other" / "ca.crt", *user), "is not accepted .* Set --tls-ca-file to its CA$"),
+            (with_tls, Tls(expired / "ca.crt", *user), "has expired, or its CA has. Renew"),
             (other_host, Tls(folder / "ca.crt", *user), "is for other hosts. Use one of them, or renew it"),
             (without_tls, Tls(folder / "ca.crt", *user), "does not use TLS. Omit --tls-ca-file"),
         ):
