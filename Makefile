@@ -602,8 +602,8 @@ grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop 
 
 .PHONY: monitoring-test
 monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about seven minutes.
-	promtool test rules manifests/monitoring/alerts-test.yaml
-	$(PYTEST) --timeout=900 tests/external/monitoring/test_monitoring.py
+	promtool test rules manifests/monitoring/alerts-test*.yaml
+	$(PYTEST) --timeout=900 tests/external/monitoring/test_early_warnings.py tests/external/monitoring/test_monitoring.py
 
 # Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
 install_missing = @missing=$$(for pair in $(1); do \

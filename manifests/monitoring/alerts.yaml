@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operate/troubleshoot.md has their runbooks, and alerts-test.yaml tests them.
+# Alerts for Prometheus. docs/operate/troubleshoot.md has their runbooks, and alerts-test*.yaml test them.
 #
 # The labels `namespace` and `job` together identify a cluster, and `instance` a node. Outside Kubernetes the first may
 # be absent. Scrape every 5 s: with a longer interval, one sample can make a failover look like an outage.
@@ -223,11 +223,25 @@ groups:
           summary: "A scrub has found damaged data on {{ $labels.instance }}."
           runbook: docs/operate/troubleshoot.md#data-corruption
 
+      # A cluster that has become a standby still knows its last backup. The range bridges a change of the leader.
       - alert: RingholdBackupOverdue
-        expr: time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds != 0) > 2 * 24 * 3600
+        expr: |
+          time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds != 0) > 2 * 24 * 3600
+          unless on (namespace, job) max_over_time(ringhold_standby_point_timestamp_seconds[10m]) != 0
         labels: {severity: warning}
         annotations:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/operate/troubleshoot.md#a-backup-is-overdue-or-was-interrupted
+
+      # The range keeps a restart or an outage from beginning the wait again.
+      - alert: RingholdBackupMissing
+        expr: |
+          max by (namespace, job) (max_over_time(ringhold_backup_needed[1h])) == 1
+          unless on (namespace, job) ringhold_last_backup_timestamp_seconds != 0
+        for: 2d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has held records for two days, and has never completed a backup."
           runbook: docs/operate/troubleshoot.md#a-backup-is-overdue-or-was-interrupted
 
       # The wait is in the threshold, because `for` would begin again whenever the system group changes its leader.
@@ -291,8 +305,20 @@ groups:
         expr: ringhold_certificate_expires_in_seconds < 30 * 24 * 3600
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
+          summary: "The certificate of {{ $labels.instance }}, or its CA, expires in {{ $value | humanizeDuration }}."
           runbook: docs/operate/troubleshoot.md#expiring-certificate-or-wrong-cluster-secret
+
+      # A day gets its series 23 days before its end, so the alert fires about two weeks ahead. A token that is made for a
+      # week or less never completes the wait. The range bridges an outage. A standby has the tokens of its source.
+      - alert: RingholdTokenExpiring
+        expr: |
+          min by (namespace, job, day) (last_over_time(ringhold_expiring_users[1h])) > 0
+          unless on (namespace, job) ringhold_standby_point_timestamp_seconds != 0
+        for: 9d
+        labels: {severity: warning}
+        annotations:
+          summary: "The last token of {{ $value }} users of {{ $labels.job }} expires on {{ $labels.day }}."
+          runbook: docs/operate/troubleshoot.md#a-token-is-about-to-expire
 
       - alert: RingholdWrongClusterSecret
         expr: rate(ringhold_peers_not_authenticated_total[2m]) > 0

@@ -8,7 +8,7 @@ import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
 ALERTS = ROOT / "manifests" / "monitoring" / "alerts.yaml"
-ALERT_TESTS = ALERTS.with_name("alerts-test.yaml")
+ALERT_TESTS = sorted(ALERTS.parent.glob("alerts-test*.yaml"))
 DASHBOARD = ALERTS.with_name("dashboard.json")
 
 
@@ -25,3 +25,9 @@ def panel_queries() -> list[tuple[str, str]]:
 def documented_configuration() -> dict:
     page = (ROOT / "docs" / "operate" / "monitor.md").read_text()
     return yaml.safe_load(re.search(r"```yaml\n(rule_files:.*?)```", page, re.DOTALL)[1])
+
+
+def documented_credentials() -> dict:
+    """What the job of a cluster with users and TLS needs in addition."""
+    page = (ROOT / "docs" / "operate" / "monitor.md").read_text()
+    return yaml.safe_load(re.search(r"```yaml\n( +authorization:.*?)```", page, re.DOTALL)[1])

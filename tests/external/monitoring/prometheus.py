@@ -45,11 +45,15 @@ class Prometheus:
 
 
 @contextmanager
-def running_prometheus(folder: Path, clusters: Mapping[str, Sequence[NodeProcess]]) -> Iterator[Prometheus]:
-    """Scrape each cluster as the manual says, in a job with its name."""
+def running_prometheus(
+    folder: Path, clusters: Mapping[str, Sequence[NodeProcess]], settings: Mapping[str, dict] | None = None
+) -> Iterator[Prometheus]:
+    """Scrape each cluster as the manual says, in a job with its name. `settings` has additions to some jobs."""
     (documented,) = documented_configuration()["scrape_configs"]
     jobs = [
-        documented | {"job_name": name, "static_configs": [{"targets": [node.http for node in nodes]}]}
+        documented
+        | {"job_name": name, "static_configs": [{"targets": [node.http for node in nodes]}]}
+        | (settings or {}).get(name, {})
         for name, nodes in clusters.items()
     ]
     configuration = folder / "prometheus.yaml"

@@ -44,7 +44,8 @@ def test_the_manual_describes_each_alert() -> None:
 
 def test_each_alert_fires_in_a_test_of_promtool() -> None:
     """`make monitoring-test` runs these."""
-    assert set(re.findall(r'alertname="(\w+)"', ALERT_TESTS.read_text())) == alerts().keys()
+    tests = "".join(path.read_text() for path in ALERT_TESTS)
+    assert set(re.findall(r'alertname="(\w+)"', tests)) == alerts().keys()
 
 
 def test_each_reason_of_a_stalled_copy_has_its_advice() -> None:
