@@ -12,13 +12,14 @@ from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
 from ....api.cli.views.cluster import open_names
-from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus, UnreachableNode
+from ....api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE, advice_by_reason
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
+from .risks import check_backups, check_certificate_files, check_hosts, check_tokens, check_zones
 
 NEARLY_FULL_RATIO = 0.9
 COUNT_AGE_S_MAX = 600
@@ -41,7 +42,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
             status = client.admin.status()
             of_indexes = list(check_index_rules(client)) if status.health != "NOT_SERVING" else []
             of_usage = list(check_usage(client, status)) if status.health != "NOT_SERVING" else []
-            of_partitions = list(check_partitions(client)) if status.health != "NOT_SERVING" else []
+            of_topology = list(check_topology(client, status)) if status.health != "NOT_SERVING" else []
             try:
                 if not refuses_all_requests(status):  # the client would retry until its timeout
                     activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
@@ -62,7 +63,9 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from check_access(status)
     yield from check_clocks(status)
     yield from check_healing(status)
-    yield from of_partitions
+    yield from check_tokens(status)
+    yield from check_backups(status, time.time())
+    yield from of_topology
     yield from of_indexes
     yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
@@ -99,10 +102,23 @@ def check_links(
     except RingholdError as error:
         message = f"the missing connections could not be checked a second time: {error_message(error)}"
         yield Finding("warning", "ports", message, "Try again.")
-    advice = "If that node runs, open both of its ports to all other nodes."
     for (name, _), peer in missing.items():
         message = f"it has no connection to {peer.name} at {peer.address}{peer.error and f': {peer.error}'}"
-        yield Finding("warning", "ports", message, advice)._replace(node=name)
+        yield Finding("warning", "ports", message, link_advice(peer.error))._replace(node=name)
+
+
+def link_advice(error: str) -> str:
+    """What to do about a missing connection. `error` is empty if it is the other node that has to open it."""
+    if "cluster secret" in error:
+        return "Copy the cluster secret from a working node to the one that differs, which needs no restart."
+    if "certificate" in error.lower():
+        return "Check that both nodes have unexpired certificates, and a CA file that has the CAs of both."
+    if not error:
+        return (
+            "If that node runs, its log says why it can't connect. Check its cluster secret and its certificate, "
+            "and that both ports of all nodes are open to it."
+        )
+    return "If that node runs, open both of its ports to all other nodes."
 
 
 def missing_links(status: ClusterStatus, closed_addresses: Container[str]) -> dict[tuple[str, str], UnreachableNode]:
@@ -175,9 +191,15 @@ def check_healing(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding("warning", "healing", f"in maintenance, and so never vacated: {', '.join(marked)}", advice)
 
 
-def check_partitions(client: Client) -> Iterator[Finding]:
-    """Reports nodes that lead nothing. That is no warning, because a mere upgrade must not change the exit code."""
+def check_topology(client: Client, status: ClusterStatus) -> Iterator[Finding]:
     topology = client.admin.topology()
+    yield from check_partitions(topology)
+    yield from check_zones(status, topology)
+    yield from check_hosts(status, topology)
+
+
+def check_partitions(topology: ClusterTopology) -> Iterator[Finding]:
+    """Reports nodes that lead nothing. That is no warning, because a mere upgrade must not change the exit code."""
     nodes = sum(node.state in ("JOINING", "NORMAL") and not node.vacated for node in topology.nodes)
     if shortage := partition_shortage(nodes, len(topology.partitions)):
         yield Finding("ok", "partitions", "there are fewer partitions than nodes", shortage)
@@ -225,7 +247,10 @@ def check_node(status: NodeStatus, problems: Mapping[str, str]) -> Iterator[Find
     else:
         yield Finding("ok", "ports", f"{' and '.join(addresses)} accept connections")
     if status.reachable:
-        yield judge_certificate(status.certificate_expires_in_s, is_exposed=status.insecure)
+        yield judge_certificate(
+            status.certificate_expires_in_s, status.authority_expires_in_s, is_exposed=status.insecure
+        )
+        yield from check_certificate_files(status)
 
 
 def check_activity(status: NodeStatus, activity: NodeActivity | None, silence: str) -> Iterator[Finding]:

@@ -26,7 +26,7 @@ DESCRIPTORS_MIN = 3_500
 DESCRIPTORS_USED_RATIO_MAX = 0.5
 
 DAY_S = 86_400
-EXPIRY_WARNING_DAYS = 30
+EXPIRY_WARNING_S = 30 * DAY_S
 
 CONNECT_S_MAX = 2.0
 CONNECTIONS_MAX = 32
@@ -63,19 +63,29 @@ def judge_descriptors(used: int, limit: int) -> Finding:
     return Finding("warning", "descriptors", message, advice)
 
 
-def judge_certificate(expires_in_s: float | None, *, is_exposed: bool) -> Finding:
+def judge_certificate(
+    expires_in_s: float | None, authority_expires_in_s: float | None = None, *, is_exposed: bool
+) -> Finding:
+    """Judge a certificate together with its CA. Only its own expiry sets the level, as in earlier releases."""
     if expires_in_s is None and is_exposed:
         advice = "Create certificates with `ringhold certs`, unless you trust the network."
         return Finding("warning", "certificate", "other machines can connect without TLS", advice)
     if expires_in_s is None:
         return Finding("ok", "certificate", "none is needed, because only this machine can connect")
-    advice = "Renew it with `ringhold certs create-node NAME HOST --replace`. The node needs no restart."
-    if expires_in_s <= 0:
-        return Finding("failure", "certificate", "it has expired", advice)
-    message = f"it is valid for {expires_in_s / DAY_S:,.1f} more days"
-    if expires_in_s < EXPIRY_WARNING_DAYS * DAY_S:
-        return Finding("warning", "certificate", message, advice)
-    return Finding("ok", "certificate", message)
+    left_s = expires_in_s if authority_expires_in_s is None else min(expires_in_s, authority_expires_in_s)
+    message = f"it is valid for {left_s / DAY_S:,.1f} more days" if left_s > 0 else "it has expired"
+    if left_s >= EXPIRY_WARNING_S:
+        return Finding("ok", "certificate", message)
+    advice = (
+        "Renew it with `ringhold certs create-node NAME --replace`, and copy it and its key to the node, "
+        "which needs no restart."
+    )
+    if authority_expires_in_s is not None and authority_expires_in_s < EXPIRY_WARNING_S:
+        message += ", because of its CA" if left_s == authority_expires_in_s else ", and its CA expires soon, too"
+        advice = "Renewing it is not enough. Rotate the certificate authority, as docs/operate/security.md describes."
+    if expires_in_s >= EXPIRY_WARNING_S:
+        return Finding("ok", "certificate", message, advice)
+    return Finding("warning" if expires_in_s > 0 else "failure", "certificate", message, advice)
 
 
 def connection_problems(addresses: Sequence[str]) -> dict[str, str]:

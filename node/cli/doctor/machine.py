@@ -287,9 +287,12 @@ def check_certificate(config: NodeConfig, user: NodeUser | None) -> Iterator[Fin
     if user is not None:
         for file in filter(None, (config.tls_cert_file, config.tls_key_file, config.tls_ca_file)):
             yield from check_user_reads(file, user, "certificate")
-    yield judge_certificate(None if tls is None else tls.expires_in_s, is_exposed=config.is_exposed)
+    if tls is None:
+        yield judge_certificate(None, is_exposed=config.is_exposed)
+        return
+    yield judge_certificate(tls.expires_in_s, tls.authority_expires_in_s, is_exposed=config.is_exposed)
     for host in dict.fromkeys(parse_address(each)[0] for each in (config.grpc_address, config.http_address)):
-        if tls is not None and not is_valid_for(tls.credentials, host):
+        if not is_valid_for(tls.credentials, host):
             yield Finding("warning", "certificate", f"clients that connect to {host} reject it", advice)
 
 
