@@ -316,11 +316,13 @@ def find_unhealthy_replicas(
 ) -> list[UnhealthyReplica]:
     """The replicas of a node that are not healthy. A destroyed one counts if the node is a target of the group.
 
-    So does one that was lost with an earlier engine, although it has left no record.
+    So does one that was lost with an earlier engine, although it has left no record. One that is only
+    moving here was never lost.
     """
     if rebuilt_engine is not None and topology is not None:
         lost = ReplicaRecord(status=GONE, reason="the node has lost its engine, and has not received this replica yet")
-        records = {**dict.fromkeys(topology.groups, lost), **records}
+        arriving = {group for group, holders in topology.moving if node_id not in holders}
+        records = {group: lost for group in topology.groups if group not in arriving} | dict(records)
     return [
         UnhealthyReplica(group=group, status=record.status, reason=record.reason)
         for group, record in sorted(records.items())

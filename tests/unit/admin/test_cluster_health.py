@@ -14,10 +14,13 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     TransactionCounts,
     UnhealthyReplica,
 )
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import REPLICA_STATUS_HEALTHY, ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.node.admin.cluster_health import ClusterReport, judge_health
 from ringhold.node.admin.health_advice import advice_by_reason
+from ringhold.node.admin.status import find_unhealthy_replicas
+from ringhold.node.own_records.rebuilt_engine import RebuiltEngine
 from ringhold.node.storage.replica_records import DAMAGED, GONE, INSTALLING
 from ringhold.ring.changes import admit, decommission, set_cordoned, with_replication_factor
 from ringhold.ring.placement import initial_topology
@@ -362,3 +365,12 @@ def test_no_majority_is_lost_while_a_leader_can_return() -> None:
         Case(NOT_SERVING, leaderless=[group], unhealthy=gone, topology=moving),
     ):
         assert not lost_majority(case)
+
+
+def test_a_rebuilt_node_reports_the_replicas_that_it_has_not_received() -> None:
+    """It has received that of group 1, and group 2 is moving to it."""
+    known = replace(topology(), moving=((2, ("b", "c")),))
+    records, rebuilt = {1: ReplicaRecord(status=REPLICA_STATUS_HEALTHY)}, RebuiltEngine("c1", 2, "it is empty", None)
+    lost = find_unhealthy_replicas(records, known, "a", rebuilt)
+    assert {each.group: each.status for each in lost} == dict.fromkeys({*ALL_GROUPS} - {1, 2}, GONE)
+    assert not find_unhealthy_replicas(records, known, "a")
