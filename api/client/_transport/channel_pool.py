@@ -1,6 +1,6 @@
 """The channels of a client by address, and the failures after which a channel is replaced."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Generic, TypeVar
 
 import grpc
@@ -28,7 +28,7 @@ class ChannelPool(Generic[Opened]):
         *,
         tls: ClientTls | None,
         connect: Callable[[str, ChannelTls | None, str], Opened],
-        reconnected_at: Mapping[str, float],
+        reconnected_at: Callable[[str], float | None],
         use_proxy: bool = False,
     ) -> None:
         self.tls = tls
@@ -41,7 +41,7 @@ class ChannelPool(Generic[Opened]):
 
     def get(self, address: str) -> Opened:
         """The channel for the next attempt at an address."""
-        reconnected_at = self._reconnected_at.get(address)
+        reconnected_at = self._reconnected_at(address)
         if reconnected_at is not None and reconnected_at != self._opened_for.get(address):
             self._opened_for[address] = reconnected_at
             return self.open(address)
@@ -61,7 +61,8 @@ class ChannelPool(Generic[Opened]):
     def open_unshared(self, address: str) -> Opened:
         named, ip = split_ip(address)
         tls = self.tls.channel if self.tls else None
-        connection_id = str(self._reconnected_at.get(address, ""))
+        reconnected_at = self._reconnected_at(address)
+        connection_id = "" if reconnected_at is None else str(reconnected_at)
         if not ip:
             return self._connect(address, tls, connection_id)
         host, port = parse_address(named)

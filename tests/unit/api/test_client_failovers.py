@@ -139,7 +139,7 @@ class Balancer:
 
     def __init__(self, network, reason):
         self._reconnected_at = network.core.routing.reconnected_at
-        self._connection = self._reconnected_at.get(SERVICE)
+        self._connection = self._reconnected_at(SERVICE)
         self._reason = reason
         network.failure_at = self.failure_at
         network.failure_of_probe = lambda address: None if address == SERVICE else "NO_ANSWER"
@@ -147,7 +147,7 @@ class Balancer:
     def failure_at(self, address):
         if address != SERVICE:
             return "NO_ANSWER"
-        return self._reason if self._reconnected_at.get(SERVICE) == self._connection else None
+        return self._reason if self._reconnected_at(SERVICE) == self._connection else None
 
 
 @pytest.mark.parametrize("reason", ["NO_ANSWER", "CONNECTION_LOST", "NO_QUORUM", "NO_PEERS", "DRAINING"])
@@ -167,7 +167,7 @@ def test_a_connection_to_a_node_that_works_is_kept(reason):
     network = used_network(3, failures := silent_nodes(3))
     failures[SERVICE] = reason
     assert not succeeds(network, "get")
-    assert not network.core.routing.reconnected_at
+    assert network.core.routing.reconnected_at(SERVICE) is None
 
 
 def test_a_usage_count_that_advances_keeps_its_connection():
@@ -176,15 +176,15 @@ def test_a_usage_count_that_advances_keeps_its_connection():
     call = network.core.usage(usage_pb2.CountUsageRequest(), 10)
     call.start(3.0)
     assert call.handle(AttemptFailed(error("INCOMPLETE", counted="5")), 6.0).address == SERVICE
-    assert not network.core.routing.reconnected_at
+    assert network.core.routing.reconnected_at(SERVICE) is None
     call.handle(AttemptFailed(error("INCOMPLETE", counted="5")), 9.0)
-    assert network.core.routing.reconnected_at
+    assert network.core.routing.reconnected_at(SERVICE) == 9.0
 
 
 def test_a_connection_that_has_never_answered_gets_time_for_its_handshake():
     network = new_network(3, {SERVICE: "NO_ANSWER"})
     assert not succeeds(network, "get")
-    assert not network.core.routing.reconnected_at
+    assert network.core.routing.reconnected_at(SERVICE) is None
 
 
 @pytest.mark.parametrize("kind", CALLS)
@@ -201,7 +201,7 @@ def test_a_client_tries_several_connections_quickly_and_then_gives_each_time_for
     while network.now < 20:
         network.run(network.core.get("k", 1.0))
         network.pass_time(0.1)
-        reconnections[network.core.routing.reconnected_at[SERVICE]] = None
+        reconnections[network.core.routing.reconnected_at(SERVICE)] = None
     lifetimes_s = [later - earlier for earlier, later in pairwise(reconnections)]
     assert max(lifetimes_s[:3]) < 2
     assert lifetimes_s[-1] >= ClientConfig().connect_timeout_s
@@ -213,7 +213,8 @@ def test_calls_that_fail_together_replace_a_connection_once():
         for address in (SERVICE, "n0:1"):
             routing.mark_reachable(address, now)
             routing.mark_unreachable(address, now)
-        assert routing.reconnected_at == {SERVICE: expected}, "a node's own address leads nowhere else"
+        assert routing.reconnected_at(SERVICE) == expected
+        assert routing.reconnected_at("n0:1") is None, "a node's own address leads nowhere else"
 
 
 @pytest.mark.parametrize("reason", ["NO_ENDPOINT", "NO_ANSWER", "NO_QUORUM"])

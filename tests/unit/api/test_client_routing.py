@@ -346,7 +346,7 @@ def test_a_client_behind_a_load_balancer_tries_no_ip() -> None:
 def test_a_channel_to_an_ip_verifies_the_name() -> None:
     """It replaces the channel to an earlier IP address of the node."""
     tls = ClientTls.load(True)
-    pool = ChannelPool(tls=tls, connect=lambda target, used, _: (target, used.server_name), reconnected_at={})
+    pool = ChannelPool(tls=tls, connect=lambda target, used, _: (target, used.server_name), reconnected_at={}.get)
     pool.open("a:1@10.0.0.4")
     pool.open("a:1@fd00::4")
     assert pool.opened == {"a:1@fd00::4": ("[fd00::4]:1", "a")}
