@@ -407,3 +407,10 @@ def test_a_bare_refusal_is_final_at_a_given_endpoint_and_at_a_node_that_has_serv
 def test_the_refusal_of_a_node_is_final_at_its_first_call():
     network = used_network(3, {"n2:1": "PERMISSION_DENIED"})
     assert network.run(CALLS["get"](network.core))[0].error.reason == "PERMISSION_DENIED"
+
+
+def test_a_probe_that_was_answered_before_a_call_failed_does_not_revive_the_address():
+    """Its result is still in the queue when the failure is recorded."""
+    network = used_network(3, {})
+    network.core.routing.mark_unreachable("n2:1", network.now)
+    assert network.core.routing.choose_endpoint(0, (), network.now) != "n2:1"
