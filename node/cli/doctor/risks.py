@@ -3,6 +3,7 @@
 Every finding is a note, which leaves the exit code alone: the cluster serves, and its operator may accept the risk.
 """
 
+import shlex
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import TypeVar
@@ -56,7 +57,7 @@ def judge_backup(age_s: float) -> Finding:
 def judge_slot(name: str, age_s: float) -> Finding:
     advice = (
         "Check that `ringhold backup follow` is running. "
-        f"If you have stopped it for good, run `ringhold backup follow --stop --slot {name}`."
+        f"If you have stopped it for good, run `ringhold backup follow --stop --slot {shlex.quote(name)}`."
     )
     message = f"the last restore point of slot {name} is {uptime_text(max(0, age_s))} old"
     return Finding("ok", "backups", message, advice if age_s > POINT_AGE_S_MAX else "")

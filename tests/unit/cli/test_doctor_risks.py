@@ -8,7 +8,7 @@ from ringhold.api.client import results
 from ringhold.api.client.results import BackupSlot, CompletedBackup, ContinuousBackup, HealthProblem
 from ringhold.node.cli.doctor.cluster import link_advice
 from ringhold.node.cli.doctor.findings import DAY_S, Finding, judge_certificate
-from ringhold.node.cli.doctor.risks import check_backups, check_hosts, check_tokens, check_zones
+from ringhold.node.cli.doctor.risks import check_backups, check_hosts, check_tokens, check_zones, judge_slot
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.placement import initial_topology
 
@@ -63,6 +63,11 @@ def standby(lag_s: float) -> ContinuousBackup:
 def test_backups_that_are_missing_or_have_stopped(fields: dict, noted: str) -> None:
     found = notes(check_backups(replace(STATUS, **fields), NOW))
     assert [noted in each.message for each in found] == ([True] if noted else [])
+
+
+def test_the_name_of_a_slot_is_quoted_for_the_shell() -> None:
+    """By default it is the path of the destination."""
+    assert "--slot '/mnt/my backups'`" in judge_slot("/mnt/my backups", 3_600).advice
 
 
 def test_expiring_and_expired_tokens_are_told_apart() -> None:
