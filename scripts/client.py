@@ -14,7 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
 SOURCE = CLIENT / "_async" / "client.py"
-BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls", "unawaited_writes")
+BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls", "timers", "unawaited_writes")
 """The modules of _async/ that have no blocking form, or one that is written by hand."""
 
 SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)
@@ -108,6 +108,7 @@ def blocking(source: str, path: Path = SOURCE) -> str:
             sys.exit(f"{path.name} no longer contains {phrase!r}: adapt PHRASES in scripts/client.py")
         source = source.replace(phrase, replacement)
     source = source.replace("import asyncio", "import time").replace("asyncio.sleep", "time.sleep")
+    source = source.replace("from . import timers", "import time").replace("timers.sleep", "time.sleep")
     module = formatted(without_async(AWAITABLE.sub(r"\1", source)))
     if left := re.findall(r".*(?:async|await).*", module, re.IGNORECASE):
         sys.exit("\n".join(["add the blocking form to NAMES or PHRASES in scripts/client.py:", *left]))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from ...api._internal.host.durability import FILE_MODE
 from ...api._internal.host.interpreter import node_environment, python_executable
-from ...api._internal.host.system import IS_POSIX
+from ...api._internal.host.system import IS_POSIX, now_s
 from ..runtime.readiness import RULES_ARE_OUTDATED
 from ..runtime.signals import exit_text
 
@@ -118,13 +118,13 @@ def environment_with(settings: Mapping[str, object]) -> dict[str, str]:
 
 def wait_for_start(children: Sequence[ChildNode]) -> str | None:
     """Wait until all nodes serve. Returns None, or the reason why one of them does not."""
-    deadline = time.monotonic() + READY_TIMEOUT_S
+    deadline = now_s() + READY_TIMEOUT_S
     waiting = list(children)
     while waiting := [child for child in waiting if not is_ready(child.node)]:
         for child in children:
             if child.exit_code is not None:
                 return child.describe(exit_text(child.exit_code))
-        if time.monotonic() > deadline:
+        if now_s() > deadline:
             return waiting[0].describe(f"does not serve after {READY_TIMEOUT_S:.0f} s")
         time.sleep(POLL_INTERVAL_S)
     return None

@@ -205,7 +205,7 @@ class Channel:
                 raise rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded", ()) from None
             return decode(response)
 
-        return lambda request, timeout, metadata: asyncio.ensure_future(call(encode(request), timeout, metadata))
+        return lambda request, timeout, metadata: asyncio.ensure_future(call(encode(request), float(timeout), metadata))
 
     def stream_stream(self, path: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Any:
         def call(requests: AsyncIterator[Any], metadata: Any) -> Stream:

@@ -11,7 +11,6 @@ must keep working, so a query has three fallbacks, in this order:
 *Planned* in these names marks a call that names no index. This is all client code, and no part of the nodes' planner.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -37,6 +36,7 @@ from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Filter, OrderBy
 from ..results import Match, Record
+from . import timers
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
     AsyncDeletion,
@@ -245,7 +245,7 @@ class AsyncModelSource(AsyncQuerySource):
                 if now_s() >= deadline:
                     raise
                 ticket.note_rivals(key, are_there=True)
-                await asyncio.sleep(next(pauses))
+                await timers.sleep(next(pauses))
 
     async def _check_readings(self, reading: Mapping[str, Any]) -> None:
         """Runs `check_readings` on a new selection, because that changes its filter and the query may still be read."""

@@ -24,12 +24,13 @@ from .._core.routing import Metadata, Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._core.window import ClientWindows
 from .._transport.channel_pool import ChannelPool
-from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.channels import Stubs, channel_options, grpc_timeout, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
 from .._transport.direct_socket import no_answer
 from .._transport.tls import ClientTls
 from .._transport.tokens import TokenSupply
 from ..operations import OPERATION_KINDS
+from . import timers
 from .direct_calls import DirectLinks
 from .shared_calls import Coalescer
 from .watchdog import AsyncWatchdog
@@ -232,7 +233,7 @@ class LoopConnections:
     async def _let_cancelled_calls_end(self) -> None:
         """Waits briefly for cancelled calls. gRPC reports their end to this loop, and logs an error if it is closed."""
         if (left_s := self._cancelled_at + CANCELLATION_S - now_s()) > 0:
-            await asyncio.sleep(left_s)
+            await timers.sleep(left_s)
 
     def cut_calls(self) -> bool:
         """Cancels the running calls before a fork; see `AsyncCalls`. A loop in another thread does so, then pauses."""
@@ -288,7 +289,7 @@ class LoopConnections:
         self.watches.connect(unsent.put_nowait)
         try:
             while True:
-                async with asyncio.timeout(self._config.watch_silence_s_max):
+                async with timers.timeout(self._config.watch_silence_s_max):
                     response = await self._answer(stream, stream.read())
                 if response is grpc.aio.EOF:
                     return silent_stream()
@@ -310,7 +311,8 @@ class LoopConnections:
     async def _call_stub(self, stubs: Stubs, send: SendRequest) -> Event:
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
-        call = stubs[type(send.request)](send.request, timeout=send.timeout_s, metadata=self._converted_metadata)
+        timeout_s = grpc_timeout(send.timeout_s)
+        call = stubs[type(send.request)](send.request, timeout=timeout_s, metadata=self._converted_metadata)
         abandon = partial(self._cut, call)
         is_watched = send.silence_s < inf and self._watchdog.watch(send, abandon)
         try:
@@ -329,7 +331,7 @@ class LoopConnections:
             self._cut_calls.add(call)
 
     def run_later(self, seconds: float, step: Callable[[], None]) -> bool:
-        self._loop.call_later(seconds, step)
+        timers.call_later(self._loop, seconds, step)
         return True
 
     def start_probe(self, probe: Callable[[], Awaitable[None]]) -> None:
@@ -386,7 +388,7 @@ class AsyncWakeup:
         if not self._is_set:
             loop = asyncio.get_running_loop()
             self._waiting = loop.create_future()
-            timer = loop.call_later(min(seconds, WAIT_S_MAX), self._end_sleep)
+            timer = timers.call_later(loop, min(seconds, WAIT_S_MAX), self._end_sleep)
             try:
                 await self._waiting
             finally:
@@ -413,7 +415,7 @@ class AsyncSignal:
 
     async def wait(self, seconds: float) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(None if seconds == inf else seconds):
+            async with timers.timeout(seconds):
                 await self._event.wait()
 
 
@@ -426,7 +428,7 @@ class AsyncRepeater:
 
     async def _run(self, pause_s: float | None, step: Callable[[], Awaitable[float | None]]) -> None:
         while pause_s is not None:
-            await asyncio.sleep(pause_s)
+            await timers.sleep(pause_s)
             pause_s = await step()
 
     async def stop(self) -> None:
@@ -449,6 +451,6 @@ async def run_to_end(step: Callable[[], Awaitable[Result]], patience_s: float) -
         return await asyncio.shield(task)
     except asyncio.CancelledError:
         with suppress(TimeoutError):
-            async with asyncio.timeout(patience_s):
+            async with timers.timeout(patience_s):
                 await asyncio.shield(asyncio.gather(task, return_exceptions=True))
         raise

@@ -20,6 +20,7 @@ from .._core.liveness import PING_SHARE, is_silent, standstill_s
 from .._transport.channels import now_s
 from .._transport.direct_pool import KEPT_AGE_S_MAX, KEPT_IDLE_S_MAX, DirectPool
 from .._transport.direct_socket import DirectSocket, connection_lost, no_answer, not_accepted
+from . import timers
 from .watchdog import AsyncWatchdog
 
 CHECK_INTERVAL_S = 0.05
@@ -66,7 +67,7 @@ class DirectLink:
         """The number of the last call that was sent before anything arrived."""
         self._pinged_at = inf  # while no ping is unanswered
         self._check_at = self._received_at + KEPT_IDLE_S_MAX
-        self._timer = self._loop.call_later(KEPT_IDLE_S_MAX, self._check)
+        self._timer = timers.call_later(self._loop, KEPT_IDLE_S_MAX, self._check)
         self._loop.add_reader(taken.descriptor, self._read)
 
     def send(self, send: SendRequest) -> "asyncio.Future[Event] | None":
@@ -183,7 +184,7 @@ class DirectLink:
 
     def _check_later(self, now: float, seconds: float) -> None:
         self._timer.cancel()
-        self._check_at, self._timer = now + seconds, self._loop.call_later(seconds, self._check)
+        self._check_at, self._timer = now + seconds, timers.call_later(self._loop, seconds, self._check)
 
     def _check(self) -> None:
         """Ends the calls that were cancelled or are late, and the connection if it is silent, idle or old."""

@@ -1,6 +1,5 @@
 """Rewrites the records of a collection page by page, while others change them. See docs/guide/schema-migrations.md."""
 
-import asyncio
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
@@ -13,6 +12,7 @@ from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
 from ..results import Record
+from . import timers
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -42,7 +42,7 @@ class AsyncPageMigration:
         changed = await self._store(self._writes(records))
         deadline, pauses = now_s() + timeout_s, conflict_pauses()
         while changed and now_s() < deadline:
-            await asyncio.sleep(next(pauses))
+            await timers.sleep(next(pauses))
             present = [each for each in await client.get_many(changed, timeout=timeout) if each is not None]
             changed = await self._store(self._writes(present))
         for key in changed:

@@ -1,6 +1,5 @@
 """Fetches the pages of scans, counts, bulk deletes and index listings."""
 
-import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
@@ -31,6 +30,7 @@ from .._transport.channels import now_s
 from ..results import (
     ValueCount,
 )
+from . import timers
 from .sender import AsyncSender
 
 MOVING_RECORDS = (
@@ -134,5 +134,5 @@ async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str
 async def index_after_pause(
     sender: AsyncSender, name: str, pauses: Iterator[float], timeout: Duration | None
 ) -> DeclaredIndex | None:
-    await asyncio.sleep(next(pauses, PAUSE_S_MAX))
+    await timers.sleep(next(pauses, PAUSE_S_MAX))
     return (await index_listing(sender, timeout, name)).indexes.get(name)

@@ -1,6 +1,5 @@
 """Locks, elections, counters and rate limiters. See docs/guide/recipes.md."""
 
-import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -26,6 +25,7 @@ from .._core.conflicts import conflict_pauses
 from .._transport.channels import now_s
 from ..operations import Compare, Delete, Get, Increment, Set
 from ..results import Holder, Record
+from . import timers
 from .connections import AsyncRepeater, run_to_end
 
 if TYPE_CHECKING:
@@ -284,7 +284,7 @@ class AsyncWaiter:
                 return tickets
             if now_s() >= deadline:
                 return []
-            await asyncio.sleep(next(pauses))
+            await timers.sleep(next(pauses))
 
     async def _store(self, queue: Record | None, tickets: list[bytes], timeout_s: float | None) -> None:
         """Writes the queue, or raises ConditionNotMet if it has changed. The first waiter renews it, even to leave."""
@@ -388,4 +388,4 @@ class AsyncRateLimiter:
                 )
             if now_s() + window.ttl_s > deadline:
                 return False
-            await asyncio.sleep(window.ttl_s)
+            await timers.sleep(window.ttl_s)

@@ -1,6 +1,5 @@
 """The ways in which the parts of a client run their calls: once, or until no other write intervenes."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
@@ -9,6 +8,7 @@ from ...errors import ConditionNotMet
 from .._core.calls import Call
 from .._core.conflicts import conflict_pauses
 from .._transport.channels import now_s
+from . import timers
 
 Prepared = TypeVar("Prepared")
 Result = TypeVar("Result")
@@ -36,4 +36,4 @@ async def read_and_write(
         except ConditionNotMet:
             if now_s() - suspended_s() >= awake_deadline:
                 raise
-        await asyncio.sleep(next(pauses))
+        await timers.sleep(next(pauses))

@@ -1,6 +1,5 @@
 """Sends the calls of one client, and holds the state that its views, collections and transactions share."""
 
-import asyncio
 import random
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
@@ -25,6 +24,7 @@ from .._transport.probes import SocketProber
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import Operation
+from . import timers
 from .connections import LANES_WITH_WINDOW, AsyncConnections
 from .flow import run_in_flow
 from .run import Result
@@ -219,7 +219,7 @@ class AsyncSender:
         return message if self.lease is None else self.lease.runnable(message)
 
     async def _pause(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await timers.sleep(seconds)
         if self.lease is not None and self.lease.needs_renewal():
             with suppress(Unavailable):  # only the call knows whether its write may have been applied
                 await self.lease.in_thread(self.lease.renew, self.core.routing.move_to)

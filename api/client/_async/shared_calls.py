@@ -8,6 +8,7 @@ from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, ResponseReceived,
 from .._core.coalescing import CoalescedOperation, CoalescingQueue, SharedCall
 from .._core.config import ClientConfig
 from .._transport.channels import now_s
+from . import timers
 
 TIMER_S_MIN = 0.001
 """The delay before a timer that has fired too early fires again. The loop's clock may differ from the client's."""
@@ -25,7 +26,7 @@ class Coalescer:
         self._queue = CoalescingQueue(config)
         self._loop = asyncio.get_running_loop()
         self._is_flush_scheduled = False
-        self._overdue_timer: asyncio.TimerHandle | None = None
+        self._overdue_timer: timers.Timer | None = None
         self._calls: set[asyncio.Task[None]] = set()
 
     async def send(self, send: SendRequest) -> Event:
@@ -38,7 +39,7 @@ class Coalescer:
         # The timeout of the shared call ends an attempt that has the full attempt timeout. A shorter one needs a timer.
         timer = None
         if send.timeout_s < self._config.attempt_timeout_s:
-            timer = self._loop.call_later(send.timeout_s, operation.expire)
+            timer = timers.call_later(self._loop, send.timeout_s, operation.expire)
         try:
             event = await future  # None if the operation is to be sent alone
             return event if event is not None else await self._send_call(_with_remaining_time(send, operation))
@@ -63,7 +64,7 @@ class Coalescer:
             self._is_flush_scheduled = True
             self._loop.call_soon(self._flush)
         elif self._overdue_timer is None and (wait_s := self._queue.overdue_in_s(now_s())) < inf:
-            self._overdue_timer = self._loop.call_later(max(TIMER_S_MIN, wait_s), self._flush)
+            self._overdue_timer = timers.call_later(self._loop, max(TIMER_S_MIN, wait_s), self._flush)
 
     def _flush(self) -> None:
         self._is_flush_scheduled = False

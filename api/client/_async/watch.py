@@ -4,7 +4,6 @@ With `with_present`, it first reports the *present* (existing) records, and then
 include. On a standby, that takes a *look-ahead* at the changes; see _core/present_records.py.
 """
 
-import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
@@ -19,6 +18,7 @@ from .._core.watch_stream import WatchMultiplexer, WatchState
 from .._core.wire import change_of
 from .._transport.channels import now_s
 from ..results import Change, Key, Record, Value
+from . import timers
 from .connections import AsyncConnections, AsyncSignal
 
 RETRY_PAUSE_S = 1.0
@@ -121,7 +121,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
             except TRANSIENT_ERRORS:  # the node has too many watches, or a present page has failed; nothing is lost
                 if not self._outlasts_failures:
                     raise
-                await asyncio.sleep(RETRY_PAUSE_S)
+                await timers.sleep(RETRY_PAUSE_S)
         raise StopAsyncIteration
 
     async def _read(self, deadline: float, timeout_s: float) -> Change[Value, Key] | None:

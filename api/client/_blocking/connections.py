@@ -46,7 +46,7 @@ from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
 from .._core.window import LIMITS_BY_LANE, ClientWindows
 from .._transport.channel_pool import ChannelPool
-from .._transport.channels import Stubs, channel_options, now_s, stubs_on
+from .._transport.channels import Stubs, channel_options, grpc_timeout, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
 from .._transport.direct_socket import no_answer
 from .._transport.tls import ClientTls
@@ -83,7 +83,7 @@ class BlockingChannel:
         """Waits for a ping, and returns how long that took. Raises grpc.RpcError only if it times out."""
         began_at = now_s()
         try:
-            self.stubs[Empty](Empty(), timeout=timeout_s)
+            self.stubs[Empty](Empty(), timeout=grpc_timeout(timeout_s))
             self.has_answered = True
         except grpc.RpcError as error:
             if error.code() == grpc.StatusCode.DEADLINE_EXCEEDED:
@@ -307,7 +307,7 @@ class BlockingConnections:
                 left_s -= opened.connect(send.silence_s)
             is_watched = send.silence_s < inf and self._watchdog.watch(send, abandon)
             timeout_s = left_s if is_watched else min(left_s, send.silence_s)
-            response = stub(send.request, timeout=timeout_s, metadata=send.metadata)
+            response = stub(send.request, timeout=grpc_timeout(timeout_s), metadata=send.metadata)
         except grpc.RpcError:
             if is_watched and not self._watchdog.forget(abandon):
                 return no_answer()

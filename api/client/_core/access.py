@@ -1,12 +1,12 @@
 """Creates tokens, and converts the requests and results for users and roles. See docs/operate/security.md."""
 
-import time
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
 from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
 from ..._internal.arguments import check_seconds, check_str, wrong_type
+from ..._internal.host.real_time import real_time_s
 from ..._internal.wire.access import carried_operations_of, grants_of, message_of, role_of
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2
@@ -93,7 +93,7 @@ def token_operation(token: str, user: str, expires_in_s: float | None, descripti
     if expires_in_s is not None:
         if check_seconds("expires_in_s", expires_in_s) <= 0:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"expires_in_s is {expires_in_s}, it must be positive")
-        expires_at_ms = int((time.time() + expires_in_s) * 1000)
+        expires_at_ms = int((real_time_s() + expires_in_s) * 1000)
     try:
         return Token(sha256(token.encode()).digest(), user, expires_at_ms, description)
     except InvalidAccessRules as error:

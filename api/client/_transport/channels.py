@@ -1,7 +1,9 @@
 """The gRPC methods, channel options and clock that both clients use."""
 
 import os
+import time
 from collections.abc import Callable, Mapping, Sequence
+from types import BuiltinFunctionType
 from typing import Any, Final, NamedTuple, TypeAlias
 
 import grpc
@@ -10,6 +12,7 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from ..._internal.host import system
+from ..._internal.host.real_time import real_time_s
 from ..._internal.wire.channels import keepalive, reconnection
 from ...proto.ringhold.v1 import (
     auth_pb2,
@@ -26,6 +29,9 @@ from .._core.config import ClientConfig
 Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
 
 RECONNECT_S_MAX = 2.0
+
+CLOCK_ERROR_S_MAX = 0.001
+"""Two readings of the real clock rarely differ by more. If they do, the correction is merely unnecessary."""
 
 
 class RemoteMethod(NamedTuple):
@@ -64,6 +70,22 @@ def channel_options(config: ClientConfig, connection_id: str = "") -> Sequence[t
         ("ringhold.connection", connection_id),
         ("grpc.enable_retries", 0),  # the client retries itself: only it knows whether a mutation may be applied
     )
+
+
+def grpc_timeout(seconds: float) -> float:
+    """The `timeout` for a gRPC call, which also holds while a test of the application has moved the clock."""
+    is_real = type(time.time) is BuiltinFunctionType and abs(time.time() - real_time_s()) < CLOCK_ERROR_S_MAX
+    return seconds if is_real else FromRealTime(seconds)
+
+
+class FromRealTime(float):
+    """Corrects the deadline of a call. gRPC computes `time.time() + timeout`, and compares that with the real time.
+
+    A fixed correction could be wrong, because freezegun can show each module another time, or advance at each reading.
+    """
+
+    def __radd__(self, _shown_time_s: float) -> float:
+        return real_time_s() + float(self)
 
 
 def stubs_on(channel: grpc.Channel | grpc.aio.Channel) -> Stubs:
