@@ -45,7 +45,7 @@ WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 class DirectSocket:
     """A connection to a node. One thread uses it at a time; `interrupt` is for the others."""
 
-    def __init__(self, connected: socket.socket, reader: FrameReader, message_bytes_max: int) -> None:
+    def __init__(self, *, connected: socket.socket, reader: FrameReader, message_bytes_max: int) -> None:
         connected.setblocking(False)
         self.descriptor = connected.fileno()
         self.is_encrypted = hasattr(connected, "cipher")  # gevent has an SSLSocket of its own
@@ -178,7 +178,7 @@ def open_direct(
         hello = decode_hello(frame)
         if (hello.cluster_id, hello.node_id) != (node.cluster_id, node.node_id):
             raise InvalidFrame("another node has this address")
-        opened = DirectSocket(dialer.detach(), reader, message_bytes_max)
+        opened = DirectSocket(connected=dialer.detach(), reader=reader, message_bytes_max=message_bytes_max)
     opened.accept_hello(hello)
     return opened
 

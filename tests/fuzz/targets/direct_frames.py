@@ -90,7 +90,10 @@ def check_clients(choices: Choices) -> None:
         received += frames.encode_frame(kind, choices.byte() % 4, body) if kind else any_frame(choices)
     for call in (call_blocking, lambda *given: asyncio.run(call_in_tasks(*given))):
         own, other = socket.socketpair()
-        with other, closing(DirectSocket(own, frames.FrameReader(KIB), KIB)) as taken:
+        with (
+            other,
+            closing(DirectSocket(connected=own, reader=frames.FrameReader(KIB), message_bytes_max=KIB)) as taken,
+        ):
             taken.accept_hello(HELLO)
             pool = SimpleNamespace(take=lambda *_, taken=taken: taken, give_back=ignore, record_failure=ignore)
             other.sendall(received[: 32 * KIB])
