@@ -55,7 +55,8 @@ def patch_with_gevent():
 
 def gevent_patches_late():
     """As in a worker of `gunicorn --preload -k gevent --user`, which can't read the files any more."""
-    client = Client(**OPTIONS)
+    # The child repeats a probe that was running at the fork once this timeout has passed.
+    client = Client(tls=TLS, timeout=60, config=ClientConfig(connect_timeout_s=2))
     client.set("k", "v")
     unused = Client(**OPTIONS)
     if TLS:
