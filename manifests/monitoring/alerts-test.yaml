@@ -201,6 +201,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdUnderReplicated"}', value: 1}
 
+  - name: a voter of the system group is stuck, while all partitions have their replicas
+    interval: 30s
+    input_series:
+      - {series: 'ringhold_partitions_under_replicated{job="db", instance="a"}', values: 0x16}
+      - {series: 'ringhold_system_group_under_replicated{job="db", instance="a"}', values: 0 1x15}
+      - {series: 'process_start_time_seconds{job="db", instance="a"}', values: -1000x16}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing}
+      - eval_time: 3m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdUnderReplicated"}', value: 1}
+
   - name: a disk fills up
     interval: 1m
     input_series:

@@ -48,7 +48,10 @@ groups:
       # starts slowly is older than 20 s at its first scrape, and is recognised by its new start time.
       - alert: RingholdUnderReplicated
         expr: |
-          max by (namespace, job) (ringhold_partitions_under_replicated) > 0
+          (
+            max by (namespace, job) (ringhold_partitions_under_replicated) > 0
+            or max by (namespace, job) (ringhold_system_group_under_replicated) > 0
+          )
           unless on (namespace, job) (
             time() - process_start_time_seconds < 20
             or process_start_time_seconds > max_over_time(process_start_time_seconds[5m] offset 20s)
@@ -56,7 +59,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "At least {{ $value }} partitions of {{ $labels.job }} have too few working replicas."
+          summary: "At least {{ $value }} partitions of {{ $labels.job }}, or its system group, have too few working replicas."
           runbook: docs/operate/troubleshoot.md#partitions-are-under-replicated
 
       - alert: RingholdNodeDown

@@ -126,6 +126,8 @@ class NodeCollector:
         yield gauge("ringhold_partitions_leaderless", leaderless, survey.leaderless)
         short = "Partitions of the cluster with too few working replicas, as far as this node can tell."
         yield gauge("ringhold_partitions_under_replicated", short, survey.under_replicated)
+        lacks_voter = "1 if a voter of the system group is not working, as far as this node can tell."
+        yield gauge("ringhold_system_group_under_replicated", lacks_voter, int(survey.is_system_group_under_replicated))
         changes = "Leaderships that this node has gained, by an election or a transfer."
         yield counter("ringhold_leader_changes", changes, node.replication.transfers.leaderships_gained)
         lacking = "Committed entries that the replicas on a peer lack, in all groups that this node leads."

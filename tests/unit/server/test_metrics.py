@@ -42,6 +42,7 @@ async def test_failures_add_no_series() -> None:
             f'requests_total{{method="{GET}",reason="UNKNOWN"}}',
             'request_errors_total{reason="NO_PEERS"}',
             'leadership_blocked{reason="disk full"}',
+            "system_group_under_replicated",
         ):
             assert (before[name], after[name]) == (0, 1)
         assert (before['members{state="DEAD"}'], after['members{state="DEAD"}']) == (0, 2)
