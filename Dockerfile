@@ -2,7 +2,7 @@
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
 #   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data \
-#     -e RINGHOLD_REPLICATION_FACTOR=1 ringhold:0.10.0
+#     -e RINGHOLD_REPLICATION_FACTOR=1 ringhold:0.11.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # Anyone who can connect has full access, even with TLS. Before you publish the ports on another address, follow

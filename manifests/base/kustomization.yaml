@@ -18,4 +18,4 @@ resources:
   - disruption-budget.yaml
 images:
   - name: ringhold
-    newTag: 0.10.0
+    newTag: 0.11.0
