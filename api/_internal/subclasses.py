@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime, time
 from decimal import Decimal
 from enum import Enum
+from inspect import getmro
 from typing import Any
 from uuid import UUID
 
@@ -18,7 +19,7 @@ _DAY = ("year", "month", "day")
 
 
 def _standard(kind: type) -> Any:
-    return next(each for each in kind.__mro__ if each.__module__ == "datetime")
+    return next(each for each in getmro(kind) if each.__module__ == "datetime")
 
 
 class Exact:
@@ -71,7 +72,7 @@ def base_value(value: Any, declared: Iterable[Any] = ()) -> Any:
         return value
     if (plain := python_scalar(value)) is not value:
         return plain
-    for kind in type(value).__mro__:
+    for kind in getmro(type(value)):
         if kind in _CONVERTERS:
             return _CONVERTERS[kind](value)
         if kind in declared:

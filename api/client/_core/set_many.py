@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, TypeVar
 
-from ..._internal.arguments import Duration, Text, to_ttl_ms, wrong_type
+from ..._internal.arguments import Duration, Text, to_bytes, to_ttl_ms, wrong_type
 from ...errors import BatchFailed, Reason, RingholdError, format_key
 from ..operations import AnyKey, Set
 
@@ -24,16 +24,16 @@ class SetMany:
 
     def __init__(
         self,
+        *,
         values: Mapping[Any, Any] | Iterable[Sequence[Any]],
         ttl: Duration | None,
-        *,
         whole_key: Callable[[Any], bytes],
         encode: Callable[[bytes, Any], bytes],
     ) -> None:
         if ttl is not None:
             to_ttl_ms(ttl)  # raises even if there are no values
         self._given_keys: list[Any] = []
-        self.operations: list[Set[bytes, bytes]] = []
+        self.operations: list[Set] = []
         # Each value is encoded before the next is taken, because a generator may change and yield one object again.
         for key, value in pairs_in(values):
             whole = whole_key(key)
@@ -46,7 +46,7 @@ class SetMany:
         if not errors:
             return list(results)
         first = next(iter(errors.values()))
-        named = [format_key(self.operations[position].key) for position in islice(errors, NAMED_KEYS_MAX)]
+        named = [format_key(to_bytes("key", self.operations[at].key)) for at in islice(errors, NAMED_KEYS_MAX)]
         others = f" and {len(errors) - len(named):,} more" if len(errors) > len(named) else ""
         message = (
             f"{len(errors):,} of {len(results):,} writes failed ({', '.join(named)}{others}), the first with: {first}"

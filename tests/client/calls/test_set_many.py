@@ -1,13 +1,12 @@
 """`set_many` stores many records, and raises an error that names the keys of failed writes."""
 
-import asyncio
 import pickle
 from dataclasses import dataclass
 from datetime import timedelta
 
 import pytest
 from model.cluster import client_of
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import (
     BatchFailed,
@@ -104,7 +103,7 @@ async def test_an_exhausted_quota_fails_only_the_writes_under_its_prefix():
     async with client_of() as client:
         await client.set("full/1", bytes(1_000))
         await client.admin.set_quota("full/", bytes_max=100)
-        await asyncio.sleep(QUOTA_LAG_S)
+        await pass_time(QUOTA_LAG_S)
         with pytest.raises(BatchFailed) as raised:
             await client.set_many({"full/2": "x", "free/2": "x"})
         assert {key: each.reason for key, each in raised.value.errors_by_key.items()} == {"full/2": "QUOTA_EXCEEDED"}
