@@ -52,6 +52,6 @@ def certificates_in(pem: bytes) -> Iterator[x509.Certificate]:
         try:
             certificate = x509.load_pem_x509_certificate(block)
             _ = certificate.issuer, certificate.subject  # names are parsed on first use
-        except (ValueError, TypeError, x509.InvalidVersion):
+        except (ValueError, TypeError, KeyError, x509.InvalidVersion):  # KeyError: a name, in cryptography 46
             continue
         yield certificate

@@ -1,5 +1,6 @@
 """The time at which the CAs above a certificate stop being valid."""
 
+import ssl
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
@@ -33,6 +34,10 @@ class Owner:
 NODE, MIDDLE, ROOT, OLD, NAMESAKE = map(Owner, ("node", "middle", "root", "old", "root"))
 DIRECT, INDIRECT = NODE.signed_by(ROOT, 365), NODE.signed_by(MIDDLE, 365)
 UNREADABLE = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+ODD_NAME = ssl.DER_cert_to_PEM_cert(
+    ssl.PEM_cert_to_DER_cert(OLD.root(1).decode()).replace(b"\x0c\x03old", b"\x07\x03old")
+).encode()
+"""Its name is an ObjectDescriptor instead of a UTF8String, which OpenSSL accepts."""
 CASES = {
     "the CA ends first": (DIRECT, ROOT.root(5), 5),
     "the CA ends later": (DIRECT, ROOT.root(900), 900),
@@ -48,6 +53,7 @@ CASES = {
     "it is in the CA file": (INDIRECT, ROOT.root(900) + MIDDLE.signed_by(ROOT, 5), 5),
     "two CAs have signed each other": (DIRECT, ROOT.signed_by(OLD, 900) + OLD.signed_by(ROOT, 5), 5),
     "a CA is unreadable": (DIRECT, UNREADABLE + ROOT.root(5), 5),
+    "the name of a CA is unreadable": (DIRECT, ODD_NAME + ROOT.root(5), 5),
     "no CA is readable": (DIRECT, UNREADABLE, None),
     "the certificate is unreadable": (UNREADABLE, ROOT.root(5), None),
 }

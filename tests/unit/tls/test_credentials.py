@@ -3,17 +3,20 @@
 import shutil
 import subprocess
 from collections.abc import Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import TypeAlias
 
 import pytest
-from cryptography.hazmat.primitives import serialization
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from support.node_certificates import certificates, files_of
 from support.nodes import run_ringhold
 from support.ports import free_ports
 
-from ringhold.node.tls.creation import CertificateAuthority, create_authority
-from ringhold.node.tls.credentials import TlsFiles, load_credentials
+from ringhold.node.tls import credentials
+from ringhold.node.tls.creation import CertificateAuthority, create_authority, new_certificate
+from ringhold.node.tls.credentials import TlsFiles, current_time, load_credentials
 from ringhold.node.tls.errors import CertificateError
 
 BreakFiles: TypeAlias = Callable[[Path], object]
@@ -43,6 +46,25 @@ def encrypt_key(folder: Path) -> None:
     (folder / "n-1.key").write_bytes(key.private_bytes(encoding, form, encryption))
 
 
+def sign_with(*extensions: x509.ExtensionType) -> BreakFiles:
+    """OpenSSL accepts the common name as the host if there is no alternative DNS name."""
+
+    def sign(folder: Path) -> None:
+        authority, now = CertificateAuthority.load(folder), current_time()
+        key = serialization.load_pem_private_key((folder / "n-1.key").read_bytes(), None)
+        owner = x509.Name.from_rfc4514_string("CN=ringhold.ringhold.internal")
+        builder = new_certificate(owner, authority.certificate.subject, key, now, now + timedelta(1))
+        for each in extensions:
+            builder = builder.add_extension(each, critical=False)
+        signed = builder.sign(authority.key, hashes.SHA256())
+        (folder / "n-1.crt").write_bytes(signed.public_bytes(serialization.Encoding.PEM))
+
+    return sign
+
+
+LATIN_1_URI = x509.UnrecognizedExtension(x509.SubjectAlternativeName.oid, b"\x30\x03\x86\x01\xe9")
+
+
 @pytest.mark.parametrize(
     ("break_files", "problem"),
     [
@@ -53,6 +75,8 @@ def encrypt_key(folder: Path) -> None:
         (write("ca.crt", "no certificate"), r"ca\.crt contains no certificate in PEM format"),
         (use_other_authority, r"the CA in .*ca\.crt has not signed .*n-1\.crt"),
         (expire, r"n-1\.crt or its CA has expired; `ringhold certs create-node NAME --replace` renews"),
+        (sign_with(), "it needs the alternative name URI:ringhold://ringhold/node/NAME"),
+        (sign_with(LATIN_1_URI), r"n-1\.crt has a name that is not valid text"),
     ],
 )
 def test_unusable_files_are_refused(tmp_path: Path, break_files: BreakFiles, problem: str) -> None:
@@ -61,6 +85,20 @@ def test_unusable_files_are_refused(tmp_path: Path, break_files: BreakFiles, pro
     assert load_credentials(files_of(folder, "n-1"), "ringhold", client_auth=True).subject.name == "n-1"
     break_files(folder)
     with pytest.raises(CertificateError, match=problem):
+        load_credentials(files_of(folder, "n-1"), "ringhold", client_auth=True)
+
+
+@pytest.mark.parametrize("name", ["n-1.crt", "n-1.key", "ca.crt"])
+def test_a_file_is_removed_while_it_is_loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    """Some tools replace a file that way. Any other exception would stop a running node."""
+    folder, make_contexts = certificates(tmp_path / "certs", "n-1"), credentials.make_contexts
+
+    def remove_first(files: TlsFiles) -> object:
+        (folder / name).unlink()
+        return make_contexts(files)
+
+    monkeypatch.setattr(credentials, "make_contexts", remove_first)
+    with pytest.raises(CertificateError, match=f"{name}.* can't be read: No such file"):
         load_credentials(files_of(folder, "n-1"), "ringhold", client_auth=True)
 
 
@@ -78,9 +116,9 @@ def test_only_nodes_of_the_cluster_serve(tmp_path: Path) -> None:
 def test_keys_are_in_no_text(tmp_path: Path) -> None:
     """The key is not in the text of an object, which may get into a log."""
     folder = certificates(tmp_path / "certs", "n-1")
-    credentials = load_credentials(files_of(folder, "n-1"), "ringhold", client_auth=False)
-    assert b"PRIVATE KEY" in credentials.key
-    assert "PRIVATE KEY" not in repr(credentials)
+    loaded = load_credentials(files_of(folder, "n-1"), "ringhold", client_auth=False)
+    assert b"PRIVATE KEY" in loaded.key
+    assert "PRIVATE KEY" not in repr(loaded)
 
 
 @pytest.mark.long
