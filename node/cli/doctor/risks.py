@@ -77,6 +77,8 @@ def check_tokens(status: ClusterStatus) -> Iterator[Finding]:
         "Unless that is intended, run `ringhold token create USER --expires-in 90d` as an administrator, "
         "and give the new token to the application."
     )
+    if status.continuous_backup is not None and status.continuous_backup.is_standby:
+        advice += " Do that in the source, unless the user exists only in this standby."
     if expiring:
         users = listed([f"{each.name} (in {uptime_text(each.expires_in_s)})" for each in expiring])
         yield Finding("ok", "tokens", f"the last token of these users expires soon: {users}", advice)

@@ -78,6 +78,13 @@ def test_expiring_and_expired_tokens_are_told_apart() -> None:
     ]
 
 
+def test_a_standby_gets_new_tokens_from_its_source() -> None:
+    """A token that is made in the standby would end the note, but not work in the source."""
+    status = replace(STATUS, expiring_users=(results.ExpiringUser("shop", 60),))
+    advice = [notes(check_tokens(replace(status, continuous_backup=each)))[0].advice for each in (standby(1), None)]
+    assert ["source" in each for each in advice] == [True, False]
+
+
 def placed(zones: str, hosts: str, factor: int) -> tuple[results.ClusterStatus, results.ClusterTopology]:
     """A new cluster. Each node has one letter of `zones` and of `hosts`, and a dash stands for no zone."""
     nodes = [
