@@ -2,7 +2,6 @@
 
 import re
 from math import inf
-from unittest.mock import patch
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
@@ -209,7 +208,8 @@ def test_a_voter_that_is_stuck_on_a_healthy_node_shows_in_status_and_metrics(gro
         assert await under_replicated(cluster) == (0, False)
         leader, stuck, _ = cluster.leader_first(group)
         replica = stuck.node.replication.replica_set.replicas[group]
-        with patch.object(replica, stuck_in, lambda *_: None if stuck_in == "step" else []):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(replica, stuck_in, lambda *_: None if stuck_in == "step" else [])
             await write_to_both_groups(cluster, leader, 1)
             await pass_time(LAG_S_MAX + 2)
             for gateway in (leader, stuck):
