@@ -29,6 +29,7 @@ from ..storage.checksums import Damaged, verify_checksum
 from ..storage.directory_lock import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
 from ..storage.keyspace import GROUP_KINDS
+from ..storage.replica_records import HEALTHY, load_replica_records
 from ..storage.scanning import scan_all
 from ..storage.sequenced import POSITION_KEY, SequencedEngine, load_position
 from ..storage.synced_position import (
@@ -203,6 +204,7 @@ class EngineOpener:
     def _replace(self, engine: Engine | None, loss: EngineLoss) -> None:
         """Replace the engine with an empty one. After a crash in between, the next start finds a lost engine again."""
         salvaged = read_salvageable(engine)
+        has_all_replicas = _has_all_replicas(engine, salvaged.topology, self.identity.node_id)
         if engine is not None:
             with suppress(EngineFailed):  # it is lost already
                 engine.close()
@@ -212,7 +214,7 @@ class EngineOpener:
             self._check_other_nodes(loss, salvaged)
         else:
             self.folder.renew_node_id()  # first: the old node id must not return without its votes
-        archive = self._set_engine_aside(salvaged)
+        archive = self._set_engine_aside(salvaged, has_all_replicas=has_all_replicas)
         self._position_path.unlink(missing_ok=True)
         (self.folder.path / DAMAGE_FILE).unlink(missing_ok=True)
         sync_directory(self.folder.path)
@@ -243,14 +245,14 @@ class EngineOpener:
             f"remaining data of all nodes: ringhold recover --unsafe. See {LOST_DISKS_PAGE}"
         )
 
-    def _set_engine_aside(self, salvaged: SalvageableRecords) -> Path | None:
+    def _set_engine_aside(self, salvaged: SalvageableRecords, *, has_all_replicas: bool) -> Path | None:
         """Make room for a new engine. Returns where the lost one is kept, if it is."""
         if salvaged.is_empty:
             return None
         if salvaged.has_no_groups and kept_engines(self.folder.path):
             self._discard_engine()  # it must not displace the earlier one, which may be the only copy of the data
             return None
-        return self._archive_engine()
+        return self._archive_engine(keeps_oldest=not has_all_replicas)
 
     def _discard_engine(self) -> None:
         """Delete the engine. It is renamed first, because the next start would archive a half-deleted one."""
@@ -261,16 +263,19 @@ class EngineOpener:
         sync_directory(self.folder.path)
         shutil.rmtree(discarded)
 
-    def _archive_engine(self) -> Path | None:
-        """Rename the lost engine, and delete those that were kept earlier."""
+    def _archive_engine(self, *, keeps_oldest: bool) -> Path | None:
+        """Rename the lost engine, and delete those that were kept earlier, so that they do not fill the disk.
+
+        If it is half rebuilt or unreadable, the oldest one must stay: it may have the only copy of the other replicas.
+        """
         if not self.folder.engine_path.exists():
             return None
         archive = self.folder.path / f"{LOST_PREFIX}{self.identity.generation}"
         self.folder.engine_path.rename(archive)
         sync_directory(self.folder.path)
-        for older in kept_engines(self.folder.path):
-            if older != archive:
-                shutil.rmtree(older)
+        earlier = [path for path in kept_engines(self.folder.path) if path != archive]
+        for displaced in earlier[1:] if keeps_oldest else earlier:
+            shutil.rmtree(displaced)
         return archive
 
     def _create_rebuilt_engine(self, loss: EngineLoss, salvaged: SalvageableRecords) -> None:
@@ -284,7 +289,7 @@ class EngineOpener:
 
 
 def kept_engines(folder: Path) -> list[Path]:
-    """The lost engines that starts have renamed in a data directory, the latest one last. Usually at most one."""
+    """The lost engines that starts have renamed in a data directory, the latest one last. Usually at most two."""
     return sorted(folder.glob(f"{LOST_PREFIX}*"), key=lambda path: (len(path.name), path.name))
 
 
@@ -305,6 +310,19 @@ def read_salvageable(engine: Engine | None) -> SalvageableRecords:
         is_empty=_is_empty(engine, *ALL_KEYS),
         has_no_groups=all(_is_empty(engine, *kind.bounds) for kind in GROUP_KINDS),
     )
+
+
+def _has_all_replicas(engine: Engine | None, topology: Topology | None, node_id: str) -> bool:
+    """Whether a lost engine certainly has every replica of the node. One that is only moving there does not count."""
+    if engine is None or topology is None:
+        return False
+    try:
+        healthy = {group for group, record in load_replica_records(engine).items() if record.status == HEALTHY}
+    except EngineFailed:
+        return False
+    holders = dict(topology.moving)
+    expected = {group for group in topology.groups if node_id in holders.get(group, topology.targets_of(group))}
+    return expected <= healthy
 
 
 def _read_topology(engine: Engine) -> Topology | None:

@@ -3,7 +3,7 @@
 import asyncio
 import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ from support.gossip import member
 from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_records
 
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.gossip.core.wire import encode
 from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.datadir.verification import (
@@ -32,6 +33,7 @@ from ringhold.node.storage.directory_lock import FolderError
 from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
 from ringhold.node.storage.keyspace import vote_key
 from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.storage.replica_records import HEALTHY, INSTALLING, put_replica_record
 from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
 from ringhold.node.storage.synced_position import POSITION_FILE, SLOT_DISTANCE, new_engine_id, read_position_file
 from ringhold.ring.placement import initial_topology
@@ -459,15 +461,42 @@ def test_an_engine_without_replicas_displaces_no_archived_one(disk: Disk) -> Non
     archived.close()
 
 
+def lose_with_replicas(disk: Disk, topology: Topology, statuses: Mapping[int, int]) -> None:
+    """Let replicas with these statuses arrive, by group, and then lose the engine."""
+    batch = WriteBatch({TOPOLOGY_KEY: add_checksum(topology.to_json())})
+    for group, status in statuses.items():
+        put_replica_record(batch, group, ReplicaRecord(status=status))
+    disk.start_and_stop(lambda _, engine: engine.write(batch))
+    delete_position_file(disk)
+    disk.start_and_stop()
+
+
 def test_only_the_last_archived_engine_is_kept(disk: Disk) -> None:
-    """Otherwise repeated losses would fill the disk."""
+    """Otherwise repeated losses would fill the disk. A replica that was only moving to the node is not missing."""
+    moving = replace(CLUSTER, moving=((1, ("n0001", "n0002")),))
     for _ in range(3):
-        folder, engine = disk.open()
-        engine.write(WriteBatch({LAST: b""}))
-        end(folder, engine)
-        delete_position_file(disk)
-        disk.start_and_stop()
+        lose_with_replicas(disk, moving, {group: HEALTHY for group in CLUSTER.groups if group != 1})
     assert disk.archives() == ["engine.lost-7"]
+
+
+@pytest.mark.parametrize("last", [{}, {1: INSTALLING}])
+def test_a_half_rebuilt_engine_does_not_displace_a_whole_one(disk: Disk, last: Mapping[int, int]) -> None:
+    """A group whose nodes have all lost their last batches never arrives, and has no copy but the archived ones."""
+    whole = dict.fromkeys(CLUSTER.groups, HEALTHY)
+    lose_with_replicas(disk, CLUSTER, whole)
+    for _ in range(2):
+        lose_with_replicas(disk, CLUSTER, {group: HEALTHY for group in CLUSTER.groups if group != 1} | dict(last))
+    assert disk.archives() == ["engine.lost-3", "engine.lost-7"]
+    lose_with_replicas(disk, CLUSTER, whole)
+    assert disk.archives() == ["engine.lost-9"]
+
+
+def test_an_unreadable_engine_does_not_displace_a_readable_one(disk: Disk) -> None:
+    delete_position_file(disk)
+    disk.start_and_stop()
+    (disk.rows / "CURRENT" if disk.kind == "rocksdb" else disk.rows).write_bytes(b"garbage" * 1_000)
+    disk.start_and_stop()
+    assert disk.archives() == ["engine.lost-2", "engine.lost-3"]
 
 
 @pytest.mark.parametrize("step", ["rename", "unlink", "create position file", "create engine"])
