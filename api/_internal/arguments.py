@@ -4,6 +4,7 @@ A wrong type raises TypeError, an invalid value raises InvalidRequest, and both 
 raised before anything is sent. Only NumPy's scalars are converted: `timeout="5"` is an error.
 """
 
+import os
 import re
 import sys
 from collections import Counter, OrderedDict, defaultdict
@@ -27,6 +28,8 @@ Given = TypeVar("Given")
 
 PORT_DEFAULT = 50_051
 SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
+PATH_START = re.compile(r"[./~]")
+PATH_OR_HOST = re.compile(r"[^:]+(/[^:]*|\.db|\.sqlite3?)")
 ANCHOR_MAX = 2**64 - 1
 
 
@@ -217,6 +220,8 @@ def parse_endpoints(endpoints: object) -> tuple[str, ...]:
     >>> parse_endpoints("10.0.0.1:50051, [::1]:50051")
     ('10.0.0.1:50051', '[::1]:50051')
     """
+    if isinstance(endpoints, os.PathLike) and not isinstance(endpoints, str):
+        raise TypeError(f"endpoints must be addresses, not a path{_local_advice(os.fsdecode(endpoints))}")
     if isinstance(endpoints, bytes) or not isinstance(endpoints, Iterable):
         raise wrong_type("endpoints", 'a str or a list of them, like ["10.0.0.1:50051"]', endpoints)
     addresses = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
@@ -238,6 +243,8 @@ def _suggestion(wrong: str) -> str:
     >>> _suggestion("dns:///host"), _suggestion("::1")
     (", such as 'host:50051'", ", such as '[::1]:50051'")
     """
+    if PATH_START.match(wrong):
+        return _local_advice(wrong)
     text = SCHEME.sub("", wrong).partition("/")[0]
     advice = ""
     is_http_url = wrong.lower().startswith(("http://", "https://"))
@@ -248,5 +255,11 @@ def _suggestion(wrong: str) -> str:
     for address in (text, f"{text}:{PORT_DEFAULT}", f"[{text}]:{PORT_DEFAULT}", f"[{host}]:{port}"):
         with suppress(InvalidAddress):
             parse_address(address)
-            return f"{advice}, such as {address!r}"
-    return advice
+            advice += f", such as {address!r}"
+            break
+    may_be_path = PATH_OR_HOST.fullmatch(wrong) or os.path.isdir(wrong)
+    return advice + _local_advice(wrong) if may_be_path else advice
+
+
+def _local_advice(path: str) -> str:
+    return worded(python=f". To keep the data in a directory, without a server, use Client.local({path!r})", command="")

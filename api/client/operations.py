@@ -7,7 +7,7 @@ batch or a transaction. Applications' pickles name this module, so it keeps its 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from time import time
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
@@ -386,6 +386,12 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
         text = encode_json(operand).decode()
     elif path and isinstance(operand, date):
         text = encode_json({"$date": operand.isoformat()}).decode()
+        if isinstance(operand, datetime) and operand.tzinfo is None:  # a filter's remedy, $zone, is no operand here
+            raise InvalidRequest(
+                Reason.CONDITION_INVALID,
+                "the operand is a datetime without a time zone. If the stored times have no offset, compare them as "
+                "strings, with its isoformat(). If they have one, give it a tzinfo",
+            )
     elif path and isinstance(operand, UUID):
         text = encode_json({"$uuid": str(operand)}).decode()
     elif path and not isinstance(operand, int | float | Decimal):

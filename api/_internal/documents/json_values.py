@@ -1,15 +1,21 @@
 """Encodes an application's objects as JSON, for the codec "json" and for patches."""
 
 import json
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterable, Iterator
 from datetime import date, time
 from decimal import Decimal
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from ..application_warnings import warn_application
 from ..arguments import encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
+
+NAN = "NaN"
+INFINITY = "infinity"
+NA = "pandas.NA"
+NAT = "pandas.NaT"
 
 
 def to_json_types(value: object) -> Any:
@@ -30,10 +36,21 @@ def encode_json(value: object, form: Callable[[object], Any] = stored_form) -> b
     """Encodes compact JSON. Raises TypeError for an object without a JSON form, and ValueError for such a float."""
     encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
     try:
-        text = encoder.encode(value)
-    except TypeError:  # `form` is not called for the keys of a dict
-        text = encoder.encode(python_scalars(value))
+        text = _json_text(encoder, value)
+    except (TypeError, ValueError) as error:
+        missing = next((each for each in missing_values_in(value) if each.error_class is type(error)), None)
+        if missing is None:
+            raise
+        place = f"in the field {missing.field!r}, " if missing.field else ""
+        raise missing.error_class(place + missing.problem) from None
     return to_bytes("value", text)
+
+
+def _json_text(encoder: json.JSONEncoder, value: object) -> str:
+    try:
+        return encoder.encode(value)
+    except TypeError:  # its `default` is not called for the keys of a dict
+        return encoder.encode(python_scalars(value))
 
 
 def dumped_model(value: Any) -> Any:
@@ -52,19 +69,9 @@ def dumped_model(value: Any) -> Any:
 
 def refuse_nat(value: Any) -> None:
     """Raises ValueError if a value has `pandas.NaT` in it. pydantic's own error does not name the cause."""
-    waiting, seen = [value], {}
-    while waiting:
-        if id(each := waiting.pop()) in seen:
-            continue
-        seen[id(each)] = each
-        if isinstance(each, date) and each.isoformat() == "NaT":
-            raise ValueError("pandas.NaT has no form in JSON: use None for a missing value")
-        if isinstance(each, dict):
-            waiting += each.values()
-        elif isinstance(each, list | tuple | set | frozenset):
-            waiting += each
-        elif hasattr(type(each), "model_dump") or hasattr(type(each), "__dataclass_fields__"):
-            waiting += getattr(each, "__dict__", {}).values()
+    for missing in missing_values_in(value):
+        if missing.name == NAT:
+            raise ValueError(missing.problem)
 
 
 def digits_of(name: str, number: object) -> str:
@@ -73,3 +80,59 @@ def digits_of(name: str, number: object) -> str:
     if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
         raise wrong_type(name, "an int, a float or a Decimal", number)
     return str(Decimal(float.__repr__(number) if isinstance(number, float) else number))
+
+
+class MissingValue(NamedTuple):
+    """What NumPy or pandas uses for a missing value, at the dotted path `field`.
+
+    JSON has only null. The errors of `json`, msgspec and pydantic for these values name neither the field nor None.
+    """
+
+    field: str
+    name: str
+
+    @property
+    def problem(self) -> str:
+        return f"{self.name} has no form in JSON: use None for a missing value"
+
+    @property
+    def error_class(self) -> type[Exception]:
+        """What `encode_json` raises for it."""
+        return TypeError if self.name == NA else ValueError
+
+
+def missing_values_in(value: object) -> Iterator[MissingValue]:
+    """Searches containers and the objects of models, which may contain themselves. Infinities count too.
+
+    >>> list(missing_values_in({"parts": [{"mass": 1.5}, {"mass": float("nan")}]}))
+    [MissingValue(field='parts.1.mass', name='NaN')]
+    """
+    waiting: list[tuple[tuple[Any, ...], Any]] = [((), value)]
+    searched: set[int] = set()
+    for path, each in waiting:  # it grows meanwhile
+        if (name := _name_if_missing(each)) is not None:
+            yield MissingValue(".".join(map(str, path)), name)
+        elif id(each) not in searched:
+            searched.add(id(each))
+            waiting += [((*path, step), member) for step, member in _members(each)]
+
+
+def _name_if_missing(value: Any) -> str | None:
+    number = python_scalar(value)
+    if isinstance(number, float) and not math.isfinite(number):
+        return NAN if math.isnan(number) else INFINITY
+    if isinstance(value, date) and value.isoformat() == "NaT":
+        return NAT
+    return NA if type(value).__name__ == "NAType" else None
+
+
+def _members(value: Any) -> Iterable[tuple[Any, Any]]:
+    kind = type(value)
+    if isinstance(value, dict):
+        return value.items()
+    if isinstance(value, list | tuple | set | frozenset):
+        return enumerate(value)
+    if hasattr(kind, "model_dump"):
+        return getattr(value, "__dict__", {}).items()
+    names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__struct_fields__", ())
+    return [(name, getattr(value, name, None)) for name in names]

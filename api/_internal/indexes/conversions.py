@@ -59,8 +59,12 @@ _PARSERS = {
 ZONE_REMEDY = "add an offset, or declare a zone for the field, as in created:datetime:zone=UTC"
 """Replicas store this in the outcome of a refused write, so they must all have the same words."""
 
-OPERAND_ZONE_REMEDY = 'add an offset, or a zone as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}'
-"""What takes its place for the operand of a filter or an edit, which has no field definition."""
+OPERAND_ZONE_REMEDY = (
+    'name a zone, as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}, which also applies to stored times without an '
+    "offset. A time with an offset instead matches only stored times that have one too"
+)
+"""What takes its place for the operand of a filter or an edit, which has no field definition. Only a leader or a
+gateway reads an operand, so these words may differ between releases."""
 
 
 def convert_text(

@@ -4,6 +4,8 @@ The command line probes its endpoints before it starts (api/cli/endpoints.py). T
 node, so it retries until its deadline, and then has only gRPC's description of the last failure.
 """
 
+import re
+
 from ...errors import Reason, RingholdError, error_for
 from ..wording import worded
 
@@ -21,6 +23,9 @@ PROBLEMS_BY_GRPC_TEXT = {
     "dns resolution failed": HAS_UNKNOWN_HOST,
 }
 
+PEER = re.compile(r"ipv[46]:\S+:[0-9]+")
+"""The IP address and port in gRPC's description of a failure."""
+
 
 def in_plain_words(error: RingholdError, address: str) -> RingholdError:
     """Replaces gRPC's description of a common failure to connect. That moves to the detail `cause`.
@@ -29,13 +34,37 @@ def in_plain_words(error: RingholdError, address: str) -> RingholdError:
     >>> in_plain_words(failed, "db-1:50051").message
     "can't connect to the cluster: db-1:50051 refuses connections"
     """
-    if error.reason != Reason.NO_ENDPOINT:
+    if (problem := problem_in(error)) is None:
         return error
-    for text, problem in PROBLEMS_BY_GRPC_TEXT.items():
-        if text in error.message.lower():
-            message = f"{CANNOT_CONNECT}: {address} {problem}"
-            return error_for(error.reason, message, {**error.details, "cause": error.message})
-    return error
+    return error_for(error.reason, f"{CANNOT_CONNECT}: {address} {problem}", {**error.details, "cause": error.message})
+
+
+def problem_in(error: RingholdError) -> str | None:
+    if error.reason != Reason.NO_ENDPOINT:
+        return None
+    return next((problem for text, problem in PROBLEMS_BY_GRPC_TEXT.items() if text in error.message.lower()), None)
+
+
+class HttpPorts:
+    """Remembers which addresses have answered as HTTP ports.
+
+    A name can have several IP addresses, and gRPC reports only the one that has failed last. If a node listens on
+    127.0.0.1, then "localhost" with its HTTP port fails in turn as an HTTP port, and with a refusal from ::1.
+    """
+
+    def __init__(self) -> None:
+        self._descriptions: dict[str, str] = {}
+
+    def most_telling(self, error: RingholdError, address: str) -> RingholdError:
+        """Returns the failure, but for a refusal the earlier answer of an HTTP port at another IP address."""
+        problem, earlier = problem_in(error), self._descriptions.get(address)
+        if problem == IS_HTTP_PORT:
+            self._descriptions[address] = error.message
+        elif problem == REFUSES_CONNECTIONS and earlier and PEER.findall(earlier) != PEER.findall(error.message):
+            return error_for(error.reason, earlier, error.details)
+        else:
+            self._descriptions.pop(address, None)
+        return error
 
 
 def endpoint_advice() -> str:

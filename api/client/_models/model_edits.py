@@ -26,6 +26,7 @@ from .models import (
     is_pydantic,
     is_pydantic_dataclass,
     mismatch,
+    namesake_problem,
 )
 from .object_copies import detached
 from .plain_models import AMOUNT_MAX, plain_json
@@ -75,7 +76,8 @@ class ModelEdit:
                 return list(adapter_within(owner, values_type).validate_python(values, by_alias=True, by_name=True))
             return list(converted_by_msgspec(values, values_type))
         except (TypeError, ValueError) as error:
-            raise self._mismatch(mismatch(self._model, error).args[0]) from error
+            problem = namesake_problem(values, annotation) or mismatch(self._model, error).args[0]
+            raise self._mismatch(problem) from error
 
     def _mismatch(self, problem: str) -> ModelMismatch:
         return ModelMismatch(f"{self.kind.name.lower()} of {self._model.__name__}.{self._path}: {problem}", self._path)

@@ -17,7 +17,7 @@ from .model_checks import RecordProblem, misplacement
 from .model_loading import load_model, with_computed
 from .model_shards import CollectionKeys, ShardedKeys
 from .model_writes import ModelWriter, never_meant
-from .models import ModelMismatch, encoded_by_hook, mismatch, parsed, unfit
+from .models import ModelMismatch, encoded_by_hook, mismatch, namesake_problem, parsed, unfit
 from .unknown_fields import LoadedRecord
 
 MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
@@ -127,6 +127,8 @@ class Migration:
             if isinstance(result, self._model):
                 return self._writer.encode(result)
             if not isinstance(result, dict | None):
+                if problem := namesake_problem([result], self._model):
+                    raise TypeError(problem)
                 raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
             text = self._text(document if result is None else result, record.key)
         loaded = LoadedRecord(stored=text, load=partial(load_model, self._model, key=record.key))

@@ -25,6 +25,8 @@ from .models import (
     is_root_model,
     mismatch,
     model_fields,
+    namesake_problem,
+    unfit,
 )
 from .nanoseconds import to_microseconds
 
@@ -243,9 +245,12 @@ class ObjectRebuilder:
             raise mismatch(self._model, error, dotted(path)) from error
 
     def _converted(self, owner: type, name: str, value: object, path: Path) -> object:
+        annotation = model_fields(owner)[name].annotation
         try:
-            return converted_by_msgspec(value, model_fields(owner)[name].annotation)
+            return converted_by_msgspec(value, annotation)
         except (TypeError, ValueError) as error:
+            if problem := namesake_problem([value, *(members(value) or {}).values()], annotation):
+                raise unfit(self._model, dotted((*path, name)), problem) from error
             raise mismatch(self._model, error, dotted((*path, name))) from error
 
 

@@ -21,7 +21,7 @@ import msgspec
 from msgspec import Raw
 from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
 
-from ..._internal.arguments import encodable_scalar
+from ..._internal.arguments import encodable_scalar, wrong_type
 from ..._internal.documents.json_values import dumped_model, refuse_nat
 from ..._internal.values.paths import names_of
 from ...errors import format_key
@@ -84,6 +84,14 @@ def is_model(kind: Any) -> bool:
     return isinstance(kind, type) and (
         is_pydantic(kind) or issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind)
     )
+
+
+def not_a_model(given: object) -> TypeError:
+    """The error for a collection of something other than a model."""
+    error = wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", given)
+    if not is_mapping(given):
+        return error
+    return TypeError(f'{error}: to store dictionaries, use client.namespace(prefix).with_codec("json")')
 
 
 def is_attrs(kind: Any) -> bool:
@@ -449,11 +457,34 @@ def encoded_by_hook(value: object) -> Any:
     return dumped_model(value)
 
 
+def namesake_problem(values: Iterable[object], annotation: Any) -> str | None:
+    """Explains why one of the values does not fit although its class has the name of one in the annotation, if so."""
+    classes = [each for each in annotation_parts(annotation) if isinstance(each, type)]
+    for given in map(type, values):
+        namesakes = [each for each in classes if each.__name__ == given.__name__]
+        if not namesakes or any(each in given.__mro__ for each in namesakes):
+            continue
+        expected, found = (f"{each.__module__}.{each.__qualname__}" for each in (namesakes[0], given))
+        return _redefined(given) if expected == found else f"the value must be of type {expected}, not {found}"
+    return None
+
+
+def _redefined(given: type) -> str:
+    return (
+        f"the value must be of type {given.__name__}, but is of another class with that name. If the class was defined "
+        "again, as when a notebook's cell is rerun, also rerun the code that creates the models that contain it, the "
+        "collection and the value"
+    )
+
+
 def mismatch(model: type, error: Exception, path: str = "", key: bytes | None = None) -> ModelMismatch:
     """Converts an error of pydantic or msgspec about the whole model, or about the value of the field `path`."""
     if hasattr(error, "errors"):
         first = error.errors()[0]
         problem, names = first["msg"], list(map(str, first["loc"]))
+        given = type(first.get("input"))
+        if first.get("ctx", {}).get("class_name") == given.__name__:
+            problem = _redefined(given)
     else:
         problem, _, place = str(error).partition(" - at `$")
         names = [*re.findall(r"[^][.`]+", place), *re.findall(r"missing required field `(.*)`", problem)]

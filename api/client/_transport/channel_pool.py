@@ -7,7 +7,7 @@ import grpc
 
 from ..._internal.wire.addresses import join_address, parse_address, split_ip
 from ..._internal.wire.channels import ChannelTls
-from ..._internal.wire.connection_failures import in_plain_words
+from ..._internal.wire.connection_failures import HttpPorts, in_plain_words
 from ..._internal.wire.status import REFUSED_STREAM, from_rpc_error
 from ...errors import Reason, RingholdError
 from .channels import RECONNECT_S_MAX, now_s
@@ -38,6 +38,7 @@ class ChannelPool(Generic[Opened]):
         self._use_proxy = use_proxy
         self._opened_for: dict[str, float] = {}  # the value of `reconnected_at` when a channel was opened
         self._first_failed_at: dict[str, float] = {}
+        self._http_ports = HttpPorts()
 
     def get(self, address: str) -> Opened:
         """The channel for the next attempt at an address."""
@@ -88,7 +89,7 @@ class ChannelPool(Generic[Opened]):
             if now - self._first_failed_at.setdefault(address, now) >= RECONNECT_S_MAX:
                 self.opened.pop(address, None)
         if not self._use_proxy:  # otherwise the proxy may have failed, and only gRPC's text says where
-            failure = in_plain_words(failure, address)
+            failure = in_plain_words(self._http_ports.most_telling(failure, address), address)
         return explain_failure(failure, self.tls)
 
 

@@ -45,3 +45,12 @@ def test_nat_in_a_model_is_named_in_the_error():
         for write in encode, ModelWriter(type(value), "warn").encode:
             with pytest.raises(ValueError, match=r"pandas\.NaT has no form in JSON: use None"):
                 write(value)
+
+
+@pytest.mark.long
+def test_the_markers_of_pandas_are_named_with_their_field():
+    import pandas as pd
+
+    for marker, name, kind in (pd.NA, "pandas.NA", TypeError), (pd.NaT, "pandas.NaT", ValueError):
+        with pytest.raises(kind, match=f"in the field 'it.0', {name} has no form in JSON: use None"):
+            encode({"it": [marker]})

@@ -49,7 +49,7 @@ def patched(model: type, stored: Any, changes: Any = None, add: Any = None) -> A
         (dataclass_holding(Point), HighPoint(1), "HighPoint"),
         (holding(Pet | Twin), Twin(name="Rex"), "as Pet, not as Twin"),
         (holding(float | None), math.inf, "no number inf"),
-        (dataclass_holding(float | None), math.nan, "no number nan"),
+        (dataclass_holding(float | None), math.nan, "NaN has no form in JSON"),
         (holding(Any), {"deep": [math.inf]}, "no number inf"),
         (holding(SecretStr), SecretStr("hidden"), "add a field_serializer"),
         (holding(Any), SecretStr("hidden"), "add a field_serializer"),
