@@ -1,10 +1,10 @@
-"""Query results and aggregates as pandas DataFrames. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Stores a pandas DataFrame, and builds others from queries. See docs/guide/from-postgresql-and-mongodb.md."""
 
 from dataclasses import asdict, dataclass
 
 import pandas as pd
 
-from ringhold import Client, Set
+from ringhold import Client
 
 
 @dataclass
@@ -14,8 +14,16 @@ class Trip:
 
 
 with Client() as client:
+    drives = pd.DataFrame({"km": [4.5, None], "left": pd.to_datetime(["2026-07-01 09:30", None])}, index=["a", "b"])
+    drives["left"] = drives["left"].dt.tz_localize("Europe/Oslo")
+    rows = drives.astype(object).where(drives.notna(), None).to_dict("index")
+    view = client.namespace("drive/").with_codec("json")
+    view.set_many((str(key), row) for key, row in rows.items())
+    print(view.get("a").value)  # {'km': 4.5, 'left': '2026-07-01T09:30:00+02:00'}
+    print(view.get("b").value)  # {'km': None, 'left': None}
+
     trips = client.collection(Trip, prefix="trip/", key_type=int)
-    trips.batch([Set(1, Trip("Oslo", 4)), Set(2, Trip("Rome", 7)), Set(3, Trip("Oslo", 5))], raise_on_error=True)
+    trips.set_many({1: Trip("Oslo", 4), 2: Trip("Rome", 7), 3: Trip("Oslo", 5)})
 
     long = trips.query({"km": {"$gte": 5}}, allow_scan=True)
     frame = pd.DataFrame([{"id": each.key, **asdict(each.value)} for each in long]).set_index("id").sort_index()

@@ -1,4 +1,4 @@
-"""A job queue with at-least-once delivery. See docs/guide/from-postgresql-and-mongodb.md."""
+"""A job queue with at-least-once delivery. See docs/guide/patches.md."""
 
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
