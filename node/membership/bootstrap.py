@@ -17,6 +17,7 @@ from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import initial_topology
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
 from ..context import NodeSettings
+from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
 from ..own_records.starts import ProcessIncarnation
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
@@ -327,7 +328,8 @@ def reason_not_to_join(own: FormationState, topology: Topology) -> str:
             return f"the cluster {name} has not admitted this node yet"
         return (
             f"another node, {namesake.id}, has the name {own.node.name}. This node replaces it when that one has been "
-            f"DEAD or LEFT for a while, or after `ringhold node remove {own.node.name} --force`"
+            f"DEAD or LEFT for a while, or after `ringhold node remove {own.node.name} --force`. If most nodes have "
+            f"lost their data, neither works: see {LOST_DISKS_PAGE}"
         )
     return f"the cluster {name} has removed this node" if node.state is NodeState.REMOVED else ""
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 
-from ...ring.feature_levels import TRANSACTIONS_LEVEL
+from ...ring.feature_levels import REBUILDS_LEVEL, TRANSACTIONS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from .modes import explain_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
@@ -143,7 +143,9 @@ def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:
             "(--restart-empty)."
         )
     if names := sorted({name for each in best for name in each.unique_indexes}):
+        can_rebuild = plan.topology.feature_level >= REBUILDS_LEVEL
+        remedy = "Run `ringhold index rebuild NAME` for each" if can_rebuild else "Drop each and create it again"
         yield (
-            f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. Drop each and "
-            "create it again before applications write. The build lists any duplicates."
+            f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. {remedy} "
+            "before applications write. The build lists any duplicates."
         )

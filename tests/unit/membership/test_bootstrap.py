@@ -185,6 +185,7 @@ async def test_a_node_that_has_lost_its_disk_creates_no_second_cluster() -> None
     await pass_time(60)
     assert a.store.current is None
     assert "another node, id-a, has the name a" in a.bootstrap.waiting_for
+    assert "If most nodes have lost their data, neither works" in a.bootstrap.waiting_for
     assert b.store.cluster_id == cluster_id
     await network.stop(a, b, c)
 

@@ -97,7 +97,9 @@ async def test_the_plan_names_unique_indexes_and_locks_that_stay() -> None:
     plan = plan_for(await stopped_in_a_transfer("decide", "prepared_parts", is_unique=True), "ac", restart_empty=False)
     text = " ".join(summarize(plan))
     assert "without a copy: 1. Their keys stay locked until it restarts empty" in text
-    assert "accept duplicates: by_e. Drop each and create it again" in text
+    assert "accept duplicates: by_e. Run `ringhold index rebuild NAME` for each" in text
+    without_rebuilds = replace(plan, topology=replace(plan.topology, feature_level=2))
+    assert "by_e. Drop each and create it again" in " ".join(explain_transactions(without_rebuilds))
     assert list(explain_transactions(replace(plan, topology=replace(plan.topology, feature_level=1)))) == []
 
 
