@@ -136,7 +136,11 @@ class ForkGuard:
     def postpone_briefly(self) -> None:
         """Keeps forks out of this thread's next moment, such as its own end."""
         with self.postponed():
-            self._postponed_until = now_s() + UNSEEN_STEP_S
+            self.postpone_further()
+
+    def postpone_further(self) -> None:
+        """Keeps forks out of the next moment. Call it where a fork waits already: in an attempt, or in `postponed`."""
+        self._postponed_until = now_s() + UNSEEN_STEP_S
 
     def check(self, *, is_blocking: bool) -> None:
         """Raises RuntimeError if a fork has left gRPC unusable in this process."""

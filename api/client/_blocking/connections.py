@@ -90,6 +90,15 @@ class BlockingChannel:
                 raise
         return now_s() - began_at
 
+    def close(self) -> None:
+        """Must run inside an attempt.
+
+        Under gevent, the end of the last channel wakes a thread of gRPC, which takes a lock that every new one needs.
+        """
+        self.channel.close()
+        if greenlets.is_patched_by_gevent():
+            FORKS.postpone_further()
+
 
 class RequestAhead(NamedTuple):
     """A first attempt that `run_all` or `send_all` has sent without waiting for its response."""
@@ -329,7 +338,7 @@ class BlockingConnections:
             FORKS.enter(attempt)
             if self._pool.opened.get(address) is opened:
                 self._pool.opened.pop(address, None)
-            opened.channel.close()
+            opened.close()
         finally:
             FORKS.leave(attempt)
 
@@ -392,7 +401,7 @@ class BlockingConnections:
             watchdog.stop()
             stream.cancel()
             unsent.put(None)
-            opened.channel.close()
+            opened.close()
         return ResponseReceived(None) if self._is_closed or FORKS.is_forking else silent_stream()
 
     def _cancel_stream(self) -> None:
@@ -403,7 +412,7 @@ class BlockingConnections:
         with self._lock:
             channels = self._pool.take_all()
         for opened in channels:
-            opened.channel.close()
+            opened.close()
 
 
 def connect(config: ClientConfig, address: str, tls: ChannelTls | None, connection_id: str) -> BlockingChannel:

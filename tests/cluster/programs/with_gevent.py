@@ -5,6 +5,7 @@ from gevent import monkey
 monkey.patch_all()
 
 import os  # noqa: E402
+import signal  # noqa: E402
 import socket  # noqa: E402
 import warnings  # noqa: E402
 
@@ -43,4 +44,16 @@ with socket.create_server(("127.0.0.1", 0)) as listener, Client(f"127.0.0.1:{lis
     waiting = [gevent.spawn(wait_for_a_silent_node, silent) for _ in range(30)]
     assert all(isinstance(each, int) for each in client.batch([Set(f"{KEY}/{number}", "") for number in range(40)]))
     gevent.joinall(waiting, raise_error=True)
+client.close()
+
+# A fork follows the end of the last channel at once. It is a race, which about every second child would lose.
+for _ in range(10):
+    with Client(timeout=60) as closed:
+        closed.admin.topology()
+    if (child := os.fork()) == 0:
+        signal.alarm(60)
+        with Client(timeout=60) as own:
+            own.admin.topology()
+        os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0
 print("done")
