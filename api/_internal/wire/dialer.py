@@ -149,10 +149,10 @@ class Dialer:
         """Repeats a step that does not block until the network lets it finish."""
         self.connection.setblocking(False)
         deadline = now_s() + self.timeout_s
-        self._check()
         while True:
             try:
                 with FORKS.postponed():
+                    self._check()  # only here, because entering the block may have waited for a fork
                     return step()
             except (BlockingIOError, ssl.SSLWantReadError):
                 for_writing = False
@@ -160,7 +160,6 @@ class Dialer:
                 for_writing = True
             self._check(deadline)
             wait_for_socket(self.connection.fileno(), deadline - now_s(), for_writing=for_writing)
-            self._check()
 
     def _check(self, deadline: float = inf) -> None:
         if self._is_interrupted or self._pid != os.getpid():  # a fork copies greenlets, with their parent's sockets

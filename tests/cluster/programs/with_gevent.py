@@ -8,10 +8,13 @@ import os  # noqa: E402
 import signal  # noqa: E402
 import socket  # noqa: E402
 import warnings  # noqa: E402
+from contextlib import closing, suppress  # noqa: E402
 
 import gevent  # noqa: E402
 
 from ringhold import Client, Set  # noqa: E402
+from ringhold.api._internal.host.forks import FORKS  # noqa: E402
+from ringhold.api._internal.wire.dialer import Dialer  # noqa: E402
 
 warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)
 KEY = f"gevent/{os.getpid()}"
@@ -26,6 +29,11 @@ def count():
 def wait_for_a_silent_node(silent):
     with gevent.Timeout(0.2, False):
         silent.admin.topology()
+
+
+def greet(dialer):
+    with suppress(ConnectionAbortedError):
+        dialer.send(b"hello")
 
 
 client.set(KEY, "0")
@@ -56,4 +64,17 @@ for _ in range(10):
             own.admin.topology()
         os._exit(0)
     assert os.waitpid(child, 0)[1] == 0
+
+# The child has a copy of a greenlet that was waiting for the fork, and must leave its connection to the parent.
+with socket.create_server(("127.0.0.1", 0)) as listener, closing(Dialer(60)) as dialer:
+    dialer.connect_to_host(*listener.getsockname())
+    FORKS.postpone_briefly()
+    greeting = gevent.spawn(greet, dialer)
+    if (child := os.fork()) == 0:
+        greeting.get()
+        os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0
+    greeting.get()
+    with listener.accept()[0] as accepted:
+        assert accepted.recv(100) == b"hello"
 print("done")
