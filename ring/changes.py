@@ -189,7 +189,7 @@ def set_cordoned(topology: Topology, node_id: str, *, cordoned: bool) -> Topolog
     return topology if node.cordoned is cordoned else _with_placement(topology, [replace(node, cordoned=cordoned)])
 
 
-def with_replication_factor(topology: Topology, replication_factor: int) -> Topology:
+def with_replication_factor(topology: Topology, replication_factor: int, leaderless: Collection[int] = ()) -> Topology:
     """Changes the number of replicas of each partition. Raises TopologyChangeRefused.
 
     The present number places the replicas that are missing, as after a quorum recovery by release 0.10.0 or earlier.
@@ -199,20 +199,30 @@ def with_replication_factor(topology: Topology, replication_factor: int) -> Topo
             f"the replication factor must be from 1 to {REPLICATION_FACTOR_MAX}, not {replication_factor}"
         )
     if replication_factor == topology.replication_factor:
-        return with_missing_replicas(topology)
+        return with_missing_replicas(topology, leaderless)
     return _with_placement(topology, [], replication_factor=replication_factor)
 
 
-def with_missing_replicas(topology: Topology) -> Topology:
-    """Places the replicas that groups lack. Does nothing if they lack none, or if no node can take one."""
+def with_missing_replicas(topology: Topology, leaderless: Collection[int]) -> Topology:
+    """Places the replicas that groups lack. Does nothing if they lack none, or if no node can take one.
+
+    The `leaderless` groups keep their targets, because they have nothing to copy. If one is lost, only these have the
+    tombstones that answer DATA_LOSS, and a move would never end.
+    """
     if not _lacks_replicas(topology.targets, topology.system_voters, topology.replication_factor):
         return topology
     try:
         placed = _with_placement(topology, [])
     except TopologyChangeRefused:  # all nodes are leaving or cordoned
         return topology
-    gains_replicas = any(len(placed.targets_of(group)) > len(topology.targets_of(group)) for group in topology.groups)
-    return placed if gains_replicas else topology
+    targets = tuple((topology if group in leaderless else placed).targets_of(group) for group in topology.groups)
+    if all(len(targets[group]) <= len(topology.targets_of(group)) for group in topology.groups):
+        return topology
+    moving = [each for each in placed.moving if each[0] not in leaderless]
+    moving += [each for each in topology.moving if each[0] in leaderless]
+    return replace(
+        placed, system_voters=targets[SYSTEM_GROUP], targets=targets[SYSTEM_GROUP + 1 :], moving=tuple(sorted(moving))
+    )
 
 
 def with_feature_level(topology: Topology, feature_level: int) -> Topology:

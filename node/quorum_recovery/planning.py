@@ -79,16 +79,10 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
 
 
 def _with_all_replicas(recovered: Topology, groups: Sequence[GroupPlan]) -> Topology:
-    """Plan the moves that give the groups their replicas back, because a running cluster places none by itself.
-
-    A LOST partition keeps its targets: it has nothing to copy, and only they have the tombstones that answer DATA_LOSS.
-    """
-    placed = with_missing_replicas(replace(recovered, epoch=recovered.epoch - 1))
+    """Plan the moves that give the groups their replicas back, because a running cluster places none by itself."""
     lost = {group.group for group in groups if group.verdict is GroupVerdict.LOST}
-    targets = tuple((recovered if group in lost else placed).targets_of(group) for group in recovered.groups)
-    moving = [each for each in placed.moving if each[0] not in lost]
-    moving += [each for each in recovered.moving if each[0] in lost]
-    return replace(placed, epoch=recovered.epoch, targets=targets[SYSTEM_GROUP + 1 :], moving=tuple(sorted(moving)))
+    placed = with_missing_replicas(replace(recovered, epoch=recovered.epoch - 1), lost)
+    return replace(placed, epoch=recovered.epoch)
 
 
 def _recovered_node(node: NodeRecord, lost: Sequence[NodeRecord], groups: Sequence[GroupPlan]) -> NodeRecord:

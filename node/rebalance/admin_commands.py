@@ -137,16 +137,22 @@ class AdminCommands:
         """Apply all operations as one epoch. Raises AccessDenied, ChangeRefused, InvalidRequest or InvalidTopology."""
         after = allowed_for(author, topology)
         for operation in request.operations:
-            after = self._apply_operation(operation, after, is_dry_run=request.dry_run)
+            after = self._apply_operation(operation, after, placements, is_dry_run=request.dry_run)
         check_majorities(topology, after, placements)
         return topology.as_single_epoch(after)
 
     def _apply_operation(
-        self, operation: cluster_pb2.ClusterOperation, topology: Topology, *, is_dry_run: bool
+        self,
+        operation: cluster_pb2.ClusterOperation,
+        topology: Topology,
+        placements: CollectedPlacements,
+        *,
+        is_dry_run: bool,
     ) -> Topology:
         kind = operation.WhichOneof("kind")
         if kind == "replication_factor":
-            return changes.with_replication_factor(topology, operation.replication_factor)
+            leaderless = set(topology.groups).difference(placements.settled_groups, placements.unsettled)
+            return changes.with_replication_factor(topology, operation.replication_factor, leaderless)
         if kind == "add_nodes":
             return with_added_nodes(topology, operation.add_nodes)
         if kind in HEALING_OPERATIONS:

@@ -355,6 +355,16 @@ def test_the_present_replication_factor_places_missing_replicas() -> None:
     assert with_replication_factor(cured, 3) is cured
 
 
+def test_the_present_replication_factor_leaves_leaderless_groups_alone() -> None:
+    """Further targets of a lost partition have no tombstone, so its DATA_LOSS would turn into NO_QUORUM."""
+    three = initial_topology("demo", "c1", 4, 3, node_records(3))
+    left = replace(three, targets=(("n0002",),) * 4)
+    cured = with_replication_factor(left, 3, leaderless={1})
+    assert [len(targets) for targets in cured.targets] == [1, 3, 3, 3]
+    assert dict(cured.moving).keys() == {2, 3, 4}
+    assert with_replication_factor(cured, 3, leaderless={1}) is cured
+
+
 def test_the_present_replication_factor_changes_nothing_without_a_free_node() -> None:
     """There are too few nodes, or the others are cordoned, or the only one is leaving."""
     two = initial_topology("demo", "c1", 4, 3, node_records(2))
