@@ -134,5 +134,5 @@ def _members(value: Any) -> Iterable[tuple[Any, Any]]:
         return enumerate(value)
     if hasattr(kind, "model_dump"):
         return getattr(value, "__dict__", {}).items()
-    names = getattr(kind, "__dataclass_fields__", None) or getattr(kind, "__struct_fields__", ())
+    names = getattr(kind, "__dataclass_fields__", ()) or getattr(kind, "__struct_fields__", ())
     return [(name, getattr(value, name, None)) for name in names]
