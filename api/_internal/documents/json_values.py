@@ -107,14 +107,19 @@ def missing_values_in(value: object) -> Iterator[MissingValue]:
     >>> list(missing_values_in({"parts": [{"mass": 1.5}, {"mass": float("nan")}]}))
     [MissingValue(field='parts.1.mass', name='NaN')]
     """
-    waiting: list[tuple[tuple[Any, ...], Any]] = [((), value)]
+    # Each entry has the position of its container, because whole paths would take the square of the depth in memory.
+    found: list[tuple[int, Any, Any]] = [(0, "", value)]
     searched: set[int] = set()
-    for path, each in waiting:  # it grows meanwhile
+    for position, (_, _, each) in enumerate(found):  # it grows meanwhile
         if (name := _name_if_missing(each)) is not None:
-            yield MissingValue(".".join(map(str, path)), name)
+            steps, at = [], position
+            while at:
+                at, step, _ = found[at]
+                steps.append(str(step))
+            yield MissingValue(".".join(reversed(steps)), name)
         elif id(each) not in searched:
             searched.add(id(each))
-            waiting += [((*path, step), member) for step, member in _members(each)]
+            found += [(position, step, member) for step, member in _members(each)]
 
 
 def _name_if_missing(value: Any) -> str | None:

@@ -2,6 +2,7 @@
 
 import json
 import re
+import tracemalloc
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,6 +16,7 @@ from pydantic import create_model
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, Client, CompareField, InvalidRequest, ModelMismatch, Set
+from ringhold.api._internal.documents.json_values import missing_values_in
 from ringhold.api._internal.wire.connection_failures import HttpPorts, in_plain_words
 from ringhold.api._internal.wording import IS_COMMAND_LINE
 from ringhold.api.client._core.value_codecs import CODECS
@@ -145,6 +147,21 @@ async def test_a_nan_in_a_view_is_reported_with_its_key_its_field_and_the_remedy
 
         await rows.set_many({"1": {"mass": "NaN"}, "2": {"mass": None}})
         assert [each.key async for each in rows.query({"mass": None}, allow_scan=True)] == [b"2"]
+
+
+def test_the_search_for_a_nan_takes_little_memory_in_a_deep_value():
+    """An application may pass on what it has parsed from a request."""
+    value = NAN
+    for _ in range(3_000):
+        value = [value]
+    tracemalloc.start()
+    try:
+        (missing,) = missing_values_in({"it": value})
+        peak_bytes = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert missing.field == "it" + ".0" * 3_000
+    assert peak_bytes < 5_000_000
 
 
 def test_a_nan_is_not_blamed_for_another_error():
