@@ -5,7 +5,7 @@ accepts only the exact classes, and a subclass may redefine arithmetic and compa
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from datetime import date, datetime, time
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from inspect import getmro
@@ -47,6 +47,12 @@ def _time_of(base: Any, value: Any, names: Iterable[str]) -> Any:
     return plain if plain.isoformat() == value.isoformat() else value
 
 
+def _duration_of(value: timedelta) -> timedelta:
+    """Returns `value` itself if it has nanoseconds. pendulum's attributes, such as `days`, have other meanings."""
+    plain = timedelta.__pos__(value)
+    return plain if plain == value else value
+
+
 _CONVERTERS: Mapping[type, Callable[[Any], Any]] = {
     str: str.__str__,
     int: int.__int__,
@@ -56,6 +62,7 @@ _CONVERTERS: Mapping[type, Callable[[Any], Any]] = {
     Exact.datetime: lambda value: _time_of(Exact.datetime, value, _DAY + _CLOCK),
     Exact.date: lambda value: _time_of(Exact.date, value, _DAY),
     time: lambda value: _time_of(time, value, _CLOCK),
+    timedelta: _duration_of,
 }
 
 

@@ -56,7 +56,7 @@ def meant_in_filter(field: FieldDescriptor, relation: str, given: Any) -> Any:
     meant = meant_prefix(field, given) if relation == "$prefix" else meant_by(field, given)
     if isinstance(meant, Serialized):
         return meant
-    form = form_of(field, relation, base_value(given))
+    form = form_of(field, relation, given)
     return meant if form is Form.OBJECT else Serialized(untyped(given), form)
 
 

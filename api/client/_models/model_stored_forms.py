@@ -23,7 +23,7 @@ from typing import Any
 from uuid import UUID
 
 from ..._internal.filters.parsing import ConditionParser
-from ..._internal.subclasses import Exact
+from ..._internal.subclasses import Exact, base_value
 from ..._internal.values.comparisons import as_number
 from ..._internal.values.paths import MISSING
 from .model_descriptors import FieldDescriptor
@@ -47,6 +47,7 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
     """Classifies an operand that fits the type of the field. `relation` is its operator."""
     if not field.is_written_by_code or field.is_untyped:
         return Form.OBJECT
+    given = base_value(given, field.kinds)
     if isinstance(given, list | tuple):
         forms = (form_of(field, relation, each) for each in given)
         return next((each for each in forms if each is not Form.OBJECT), Form.OBJECT)

@@ -8,6 +8,7 @@ from dataclasses import make_dataclass
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
+from typing import Annotated, Any
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -172,6 +173,28 @@ async def test_a_field_that_declares_the_subclass_receives_it():
         await rows.set("1", rows.model(tag="a"))
         assert type((await rows.patch("1", {"tag": Tag("b")}, return_record=True)).value.tag) is Tag
         assert await keys(rows.query({"tag": Tag("b")}, allow_scan=True)) == [b"1"]
+
+
+@virtual_time
+async def test_the_elements_of_a_list_may_be_in_the_stored_form():
+    tag = Annotated[
+        str,
+        pydantic.BeforeValidator(lambda text: text.removeprefix("#")),
+        pydantic.PlainSerializer(lambda text: f"#{text}"),
+    ]
+    async with client_of() as client:
+        rows = client.collection(MODELS["pydantic"]([("tags", list[tag])]), prefix="row/")
+        await rows.set("1", rows.model(tags=["a"]))
+        with pytest.warns(RingholdWarning, match="as its serializer writes it"):
+            assert await keys(rows.query({"tags": [Markup("#a")]}, allow_scan=True)) == [b"1"]
+
+
+@virtual_time
+async def test_a_filter_takes_the_duration_that_pydantic_stores_in_an_untyped_field():
+    async with client_of() as client:
+        rows = client.collection(MODELS["pydantic"]([("one", Any)]), prefix="row/", on_loss="allow")
+        await rows.set("1", rows.model(one=pd.Timedelta(days=1, seconds=3)))
+        assert await keys(rows.query({"one": pd.Timedelta(days=1, seconds=3)}, allow_scan=True)) == [b"1"]
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "pydantic"])
