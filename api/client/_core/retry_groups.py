@@ -116,7 +116,7 @@ class RetryGroup:
             # An earlier attempt was logged with other operations, because a permission has changed meanwhile.
             final = retries.deadline_error()
         self.results[position] = self._with_key(position, final)
-        if isinstance(final, InvalidRequest):  # it is invalid in every attempt
+        if isinstance(final, InvalidRequest):  # it is invalid in every attempt, if the nodes have equal limits
             self._settled.add(position)
         return False
 
