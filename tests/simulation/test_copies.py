@@ -128,7 +128,7 @@ def test_a_disk_that_was_rolled_back_is_caught_at_each_start(is_moved: bool, ran
         for _ in range(RESTARTS):
             await start([restored])
             assert not restored.is_up
-        assert all("Delete nothing" in str(conflict) for conflict in conflicts)
+        assert all("Delete no data" in str(conflict) for conflict in conflicts)
         machine.on_identity_conflict = None
         machine.restore(current)
         await start([machine])
