@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 from typing import Protocol, TypeAlias
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from .system import around_forks, now_s
 
@@ -93,6 +93,7 @@ class ForkGuard:
     def add_channel(self, channel: object, *, is_blocking: bool) -> None:
         """Registers a new channel, which a forked child must never free."""
         self.channels.add(channel)
+        finalize(channel, self.note_channel_end).atexit = False  # for one that is dropped without being closed
         self._has_used_grpc = True
         if is_blocking and not self._is_first_before_forks:
             # With GRPC_ENABLE_FORK_SUPPORT=1, gRPC has just registered a function that stops its threads, without which
@@ -136,10 +137,13 @@ class ForkGuard:
     def postpone_briefly(self) -> None:
         """Keeps forks out of this thread's next moment, such as its own end."""
         with self.postponed():
-            self.postpone_further()
+            self._postponed_until = now_s() + UNSEEN_STEP_S
 
-    def postpone_further(self) -> None:
-        """Keeps forks out of the next moment. Call it where a fork waits already: in an attempt, or in `postponed`."""
+    def note_channel_end(self) -> None:
+        """Keeps forks out of the next moment.
+
+        After its last channel, gRPC shuts down in threads of its own. A fork meanwhile can hang either process.
+        """
         self._postponed_until = now_s() + UNSEEN_STEP_S
 
     def check(self, *, is_blocking: bool) -> None:

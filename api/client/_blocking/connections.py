@@ -91,13 +91,9 @@ class BlockingChannel:
         return now_s() - began_at
 
     def close(self) -> None:
-        """Must run inside an attempt.
-
-        Under gevent, the end of the last channel wakes a thread of gRPC, which takes a lock that every new one needs.
-        """
+        """Must run inside an attempt, so that no fork begins between the two steps."""
         self.channel.close()
-        if greenlets.is_patched_by_gevent():
-            FORKS.postpone_further()
+        FORKS.note_channel_end()
 
 
 class RequestAhead(NamedTuple):

@@ -6,9 +6,11 @@ import multiprocessing
 import os
 import sys
 import threading
+import time
 import warnings
 
 import ringhold
+from ringhold.api._internal.host.forks import UNSEEN_STEP_S
 
 warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)  # Python itself warns of forks beside threads
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
@@ -55,6 +57,20 @@ def unused_and_used_clients():
         in_child(lambda: (count(), in_child(count), client.close()))
         count()
     assert count() == 9
+
+
+def right_after_the_last_channel():
+    """gRPC then shuts down in the background. Without a pause, one fork in ten would hang the child or the parent."""
+    for end_last in (lambda clients: clients[0].close(), list.clear):
+        clients = [ringhold.Client(timeout=60)]
+        clients[0].increment(KEY)
+        ended_at = time.monotonic()
+        end_last(clients)
+        if (child := os.fork()) == 0:
+            assert time.monotonic() - ended_at >= UNSEEN_STEP_S
+            count()
+            os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
 
 
 def async_client_between_loops():
