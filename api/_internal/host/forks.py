@@ -84,6 +84,11 @@ class ForkGuard:
         return bool(self._forking)
 
     @property
+    def _must_wait(self) -> bool:
+        """Whether another thread is forking. The one that forks may use a client in a hook of its own."""
+        return bool(self._forking) and threading.get_ident() not in self._forking
+
+    @property
     def has_attempts(self) -> bool:
         return bool(self._attempts)
 
@@ -110,7 +115,7 @@ class ForkGuard:
             self._attempts.append(attempt)
 
     def wait(self) -> None:
-        while self._forking:
+        while self._must_wait:
             time.sleep(POLL_INTERVAL_S)
 
     def leave(self, attempt: Attempt) -> None:
@@ -126,7 +131,7 @@ class ForkGuard:
         thread = threading.get_ident()
         try:
             self._postponing.add(thread)
-            while self._forking:  # registered first, so that no fork misses it
+            while self._must_wait:  # registered first, so that no fork misses it
                 self._postponing.discard(thread)
                 self.wait()
                 self._postponing.add(thread)
@@ -190,6 +195,7 @@ class ForkGuard:
         self._is_idle = not attempts
         while (self._postponing or now_s() < self._postponed_until) and now_s() - began_at < FORK_DELAY_S_MAX:
             time.sleep(POLL_INTERVAL_S)
+        self._has_async_thread |= has_async_thread()  # a block that postponed this fork may have started it
 
     def _resume(self) -> None:
         self._is_idle = self._is_idle and len(self._forking) > 1

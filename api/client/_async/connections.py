@@ -198,7 +198,8 @@ class LoopConnections:
         if len(FORKS.loop_threads) > 1:
             # When its last channel is freed, grpc.aio closes a socket that the loop of another thread may be reading,
             # which then prints a traceback. This reference is never given back.
-            grpc.aio.init_grpc_aio()
+            with FORKS.postponed():
+                grpc.aio.init_grpc_aio()
         # A loop announces its end only to asynchronous generators, by calling their `aclose`. It holds them weakly.
         if (add_generator := sys.get_asyncgen_hooks().firstiter) is not None:
             add_generator(cast("AsyncGenerator[None, None]", self))
@@ -247,6 +248,7 @@ class LoopConnections:
         return True
 
     def _pause_for_fork(self) -> None:
+        """Blocks this loop while another thread forks, so that no call is open in the child."""
         if FORKS.is_forking:
             self.cut_calls()
             FORKS.wait()
@@ -285,6 +287,7 @@ class LoopConnections:
                 yield request
 
         connection = self._pool.get(send.address)
+        self._pause_for_fork()
         stream = connection.stubs[WatchRequest](requests(), metadata=send.metadata)
         self.watches.connect(unsent.put_nowait)
         try:
@@ -311,6 +314,7 @@ class LoopConnections:
     async def _call_stub(self, stubs: Stubs, send: SendRequest) -> Event:
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
+        self._pause_for_fork()
         timeout_s = grpc_timeout(send.timeout_s)
         call = stubs[type(send.request)](send.request, timeout=timeout_s, metadata=self._converted_metadata)
         abandon = partial(self._cut, call)
@@ -348,8 +352,9 @@ class LoopConnections:
         if self._is_closed:
             raise ValueError("the client is closed")
         options = channel_options(self._config, connection_id)
-        channel = open_async_channel(address, options, tls=tls, use_proxy=self._config.use_proxy)
-        FORKS.add_channel(channel, is_blocking=False)
+        with FORKS.postponed():
+            channel = open_async_channel(address, options, tls=tls, use_proxy=self._config.use_proxy)
+            FORKS.add_channel(channel, is_blocking=False)
         stubs = stubs_on(channel)
         coalescer = Coalescer(config=self._config, address=address, send_call=partial(self._send_call, stubs))
         return Connection(channel, stubs, coalescer)

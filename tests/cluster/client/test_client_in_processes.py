@@ -47,12 +47,15 @@ def run(environment: dict[str, str], program: str, *arguments: str, prefix: Sequ
     return process.returncode, printed, errors
 
 
-@pytest.mark.ci_variants("unused_and_used_clients", "right_after_the_last_channel", "threads_in_calls")
+@pytest.mark.ci_variants(
+    "unused_and_used_clients", "right_after_the_last_channel", "async_client_while_a_fork_waits", "threads_in_calls"
+)
 @pytest.mark.parametrize(
     "function",
     [
         "unused_and_used_clients",
         "right_after_the_last_channel",
+        "async_client_while_a_fork_waits",
         "async_client_between_loops",
         slow("async_client_in_a_running_loop"),
         "threads_in_calls",

@@ -4,13 +4,15 @@ import asyncio
 import gc
 import multiprocessing
 import os
+import signal
 import sys
 import threading
 import time
 import warnings
+from functools import partial
 
 import ringhold
-from ringhold.api._internal.host.forks import UNSEEN_STEP_S
+from ringhold.api._internal.host.forks import FORKS, UNSEEN_STEP_S
 
 warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)  # Python itself warns of forks beside threads
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
@@ -71,6 +73,43 @@ def right_after_the_last_channel():
             count()
             os._exit(0)
         assert os.waitpid(child, 0)[1] == 0
+
+
+def async_client_while_a_fork_waits():
+    """A loop in another thread opens no channel and starts no call. A child would hang at the first of them."""
+
+    async def call_during_fork(is_connected):
+        async with ringhold.AsyncClient(timeout=60) as other:
+            if is_connected:
+                await other.admin.topology()
+            is_ready.set()
+            wait_for_fork()
+            await other.admin.topology()
+            answered_during_fork.append(FORKS.is_forking)
+            has_forked.wait()
+
+    def wait_for_fork():
+        while not (FORKS.is_forking or has_forked.wait(0.001)):
+            pass
+
+    def child(is_connected):
+        signal.alarm(30)
+        if is_connected:
+            fails_with("Close that before the fork", count_in_loop)
+        else:
+            count_in_loop()
+
+    for is_connected in (False, True):
+        is_ready, has_forked, answered_during_fork = threading.Event(), threading.Event(), []
+        thread = threading.Thread(target=asyncio.run, args=[call_during_fork(is_connected)], daemon=True)
+        thread.start()
+        is_ready.wait()
+        with ringhold.Client(timeout=60) as closed:  # so that the fork waits
+            closed.admin.topology()
+        in_process(partial(child, is_connected))
+        has_forked.set()
+        thread.join()
+        assert answered_during_fork == [False]
 
 
 def async_client_between_loops():
