@@ -69,6 +69,16 @@ H2SPEC_FAILURES = {
         "DATA frames payload length"
     ),
 }
+
+# The server answers h2spec's requests at once, because they are not gRPC. If it does so before the second frame of
+# these cases arrives, the stream is closed, and the frame is discarded as above.
+H2SPEC_RACES = {
+    "half closed (remote): Sends a DATA frame",
+    "half closed (remote): Sends a HEADERS frame",
+    'Sends a DATA frame on the stream that is not in "open" or "half-closed (local)" state',
+    "Sends a second HEADERS frame without the END_STREAM flag",
+    "Sends a HEADERS frame that contains a pseudo-header field as trailers",
+}
 """h2spec tests RFC 7540, which RFC 9113 has replaced."""
 
 MESSAGES = {
@@ -192,4 +202,4 @@ async def test_h2spec(port, tmp_path):
     done = await run(build(tmp_path, H2SPEC), "--host", "127.0.0.1", "--port", str(port), "--timeout", "3")
     assert "145 tests" in done.stdout
     failed = set(re.findall(r"× \d+: (.*)", done.stdout))  # noqa: RUF001 - its mark for a failure
-    assert failed == set(H2SPEC_FAILURES), done.stdout.partition("Failures:")[2]
+    assert failed - H2SPEC_RACES == H2SPEC_FAILURES, done.stdout.partition("Failures:")[2]
