@@ -69,6 +69,7 @@ H2SPEC_FAILURES = {
         "DATA frames payload length"
     ),
 }
+"""h2spec tests RFC 7540, which RFC 9113 has replaced."""
 
 # The server answers h2spec's requests at once, because they are not gRPC. If it does so before the second frame of
 # these cases arrives, the stream is closed, and the frame is discarded as above.
@@ -79,7 +80,6 @@ H2SPEC_RACES = {
     "Sends a second HEADERS frame without the END_STREAM flag",
     "Sends a HEADERS frame that contains a pseudo-header field as trailers",
 }
-"""h2spec tests RFC 7540, which RFC 9113 has replaced."""
 
 MESSAGES = {
     "Payload": {"body": (2, "bytes")},
