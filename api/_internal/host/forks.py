@@ -17,10 +17,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import inf
-from typing import Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 from weakref import WeakSet, finalize
 
 from .system import around_forks, now_s
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
 
 ATTEMPT_PATIENCE_S = 1.0
 """How long a fork waits for an attempt before it cancels it. The call then tries again."""
@@ -46,6 +49,8 @@ START_WITHOUT_FORK = 'or start the process without a fork, with the start method
 
 class AsyncCalls(Protocol):
     """The calls of a client on one event loop. If one ends in a child, gRPC may abort it, whatever the child does."""
+
+    loop: "AbstractEventLoop"
 
     def cut_calls(self) -> bool:
         """Cancels the open calls, which try again after the fork. Returns whether there were any."""
@@ -193,13 +198,17 @@ class ForkGuard:
                     cancel()
             time.sleep(POLL_INTERVAL_S)
         self._is_idle = not attempts
-        while (self._postponing or now_s() < self._postponed_until) and now_s() - began_at < FORK_DELAY_S_MAX:
+        while self._is_postponed() and now_s() - began_at < FORK_DELAY_S_MAX:
             time.sleep(POLL_INTERVAL_S)
         self._has_async_thread |= has_async_thread()  # a block that postponed this fork may have started it
 
     def _resume(self) -> None:
         self._is_idle = self._is_idle and len(self._forking) > 1
         self._forking.discard(threading.get_ident())
+
+    def _is_postponed(self) -> bool:
+        """A signal handler can fork inside a block of its own thread, which can't end before the fork."""
+        return bool(self._postponing - {threading.get_ident()}) or now_s() < self._postponed_until
 
     def _other_attempts(self) -> list[Attempt]:
         return [attempt for attempt in self._attempts.copy() if attempt[0] != threading.get_ident()]

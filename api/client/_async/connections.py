@@ -103,6 +103,8 @@ class AsyncConnections:
         """The connections of the running loop. Raises what `check_usable` raises."""
         loop = asyncio.get_running_loop()
         if loop not in self._by_loop or self._pid != os.getpid():
+            self._notice_fork()
+            pause_for_fork()
             self.check_usable()
             with self._lock:
                 self._by_loop = {other: each for other, each in self._by_loop.items() if not other.is_closed()}
@@ -186,7 +188,7 @@ class LoopConnections:
         self._converted_metadata = grpc.aio.Metadata()
         """The metadata in grpc.aio's form. It is cached, because gRPC would convert it for each call."""
         self._is_closed = False
-        self._loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop()
         self._calls: set[grpc.aio.Call] = set()  # the running gRPC calls
         self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()  # cancelled for a fork or by the watchdog
         self._cancelled_at = -inf
@@ -198,8 +200,7 @@ class LoopConnections:
         if len(FORKS.loop_threads) > 1:
             # When its last channel is freed, grpc.aio closes a socket that the loop of another thread may be reading,
             # which then prints a traceback. This reference is never given back.
-            with FORKS.postponed():
-                grpc.aio.init_grpc_aio()
+            grpc.aio.init_grpc_aio()
         # A loop announces its end only to asynchronous generators, by calling their `aclose`. It holds them weakly.
         if (add_generator := sys.get_asyncgen_hooks().firstiter) is not None:
             add_generator(cast("AsyncGenerator[None, None]", self))
@@ -238,20 +239,14 @@ class LoopConnections:
 
     def cut_calls(self) -> bool:
         """Cancels the running calls before a fork; see `AsyncCalls`. A loop in another thread does so, then pauses."""
-        if not self._calls or self._loop.is_closed():
+        if not self._calls or self.loop.is_closed():
             return False
-        if self._loop.is_running() and not is_current(self._loop):
-            self._loop.call_soon_threadsafe(self._pause_for_fork)
+        if self.loop.is_running() and not is_current(self.loop):
+            self.loop.call_soon_threadsafe(pause_for_fork)
         else:
             for call in self._calls:
                 self._cut(call)
         return True
-
-    def _pause_for_fork(self) -> None:
-        """Blocks this loop while another thread forks, so that no call is open in the child."""
-        if FORKS.is_forking:
-            self.cut_calls()
-            FORKS.wait()
 
     async def _answer(self, call: Any, waiting: Awaitable[Any]) -> Any:
         """Returns the result of `waiting` for a call. Raises grpc.RpcError, also if `_cut` has cancelled the call."""
@@ -287,7 +282,7 @@ class LoopConnections:
                 yield request
 
         connection = self._pool.get(send.address)
-        self._pause_for_fork()
+        pause_for_fork()
         stream = connection.stubs[WatchRequest](requests(), metadata=send.metadata)
         self.watches.connect(unsent.put_nowait)
         try:
@@ -314,7 +309,7 @@ class LoopConnections:
     async def _call_stub(self, stubs: Stubs, send: SendRequest) -> Event:
         if send.metadata is not self._metadata:
             self._metadata, self._converted_metadata = send.metadata, grpc.aio.Metadata(*send.metadata)
-        self._pause_for_fork()
+        pause_for_fork()
         timeout_s = grpc_timeout(send.timeout_s)
         call = stubs[type(send.request)](send.request, timeout=timeout_s, metadata=self._converted_metadata)
         abandon = partial(self._cut, call)
@@ -335,7 +330,7 @@ class LoopConnections:
             self._cut_calls.add(call)
 
     def run_later(self, seconds: float, step: Callable[[], None]) -> bool:
-        timers.call_later(self._loop, seconds, step)
+        timers.call_later(self.loop, seconds, step)
         return True
 
     def start_probe(self, probe: Callable[[], Awaitable[None]]) -> None:
@@ -352,12 +347,22 @@ class LoopConnections:
         if self._is_closed:
             raise ValueError("the client is closed")
         options = channel_options(self._config, connection_id)
+        pause_for_fork()
         with FORKS.postponed():
             channel = open_async_channel(address, options, tls=tls, use_proxy=self._config.use_proxy)
             FORKS.add_channel(channel, is_blocking=False)
         stubs = stubs_on(channel)
         coalescer = Coalescer(config=self._config, address=address, send_call=partial(self._send_call, stubs))
         return Connection(channel, stubs, coalescer)
+
+
+def pause_for_fork() -> None:
+    """Blocks the running loop while another thread forks, so that none of its clients has a call open in the child."""
+    if FORKS.is_forking:
+        for calls in list(FORKS.loops):
+            if is_current(calls.loop):
+                calls.cut_calls()
+        FORKS.wait()
 
 
 def is_current(loop: asyncio.AbstractEventLoop) -> bool:
