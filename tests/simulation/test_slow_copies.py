@@ -1,11 +1,15 @@
-"""The mixed workload finds copies that do not end while clients write (P22)."""
+"""The mixed workload finds snapshot transfers that do not end while clients write, or that stall them (P22)."""
 
 import re
 
 import pytest
 from simulation.bugs.bug_tests import COPY_VIOLATIONS, TEST_SEEDS_MAX
-from simulation.bugs.searches import draw_for_copies
-from simulation.workloads.mixed_run import run_mixed
+from simulation.bugs.planted_bugs import ALL_BUGS
+from simulation.bugs.searches import draw_for_throttling, search_for
+from simulation.checkers.history import History
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.slow_copies import SlowCopy
+from simulation.workloads.workload import WorkloadSettings
 from simulation.world.workers import run_with_bug
 
 pytestmark = pytest.mark.exhaustive
@@ -13,12 +17,41 @@ pytestmark = pytest.mark.exhaustive
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("bug", COPY_VIOLATIONS)
-def test_a_seed_finds_a_copy_that_does_not_end(bug: str) -> None:
+def test_a_seed_finds_a_transfer_that_does_not_end_or_stalls_writers(bug: str) -> None:
     """The violation names the cause, and without the bug the copy of that seed ends."""
     results = (run_with_bug(seed, bug) for seed in range(TEST_SEEDS_MAX))
     found = next((result for result in results if result.violations), None)
     assert found is not None
     assert re.search(COPY_VIOLATIONS[bug], found.violations[0])
-    result = run_mixed(draw_for_copies(found.seed))
+    result = run_mixed(search_for(ALL_BUGS[bug]).drawing(found.seed))
     assert not result.violations, result.describe()
     assert result.counts["slow copy ended under writes"]
+
+
+def test_requests_may_time_out_while_writers_outrun_a_repair() -> None:
+    """The timeout is short, because few seeds throttle their writers for as long as the usual one."""
+    impatient = WorkloadSettings(0.04, 1.0, may_fail=False)
+
+    async def script(run: MixedRun) -> None:
+        await run.start()
+        await run.work_before_faults()
+        await run.simulator.run_workload_during(impatient, SlowCopy(run.simulator).run())
+        await run.finish()
+
+    results = (run_mixed(draw_for_throttling(seed), script) for seed in range(TEST_SEEDS_MAX))
+    assert any(result.counts["failed while writers outran a repair"] and not result.violations for result in results)
+
+
+@pytest.mark.parametrize(
+    ("throttled", "is_excused"),
+    [
+        ([], False),
+        ([(0, 9)], False),
+        ([(0, 15)], False),
+        ([(0, 15.25)], True),
+        ([(10, 13), (17, 19)], False),
+        ([(10, 13), (17, 19.25)], True),
+    ],
+)
+def test_only_throttling_during_most_of_a_request_excuses_it(throttled, is_excused) -> None:
+    assert History(throttled=throttled).was_mostly_throttled(10, 20) == is_excused

@@ -8,7 +8,7 @@ from ..workloads.mixed_run import MixedRun, MixedScript
 from ..workloads.standby_scripts import draw_for_standby, rivals_share_a_standby
 from ..workloads.swarm import Draw, Drawing
 from .backup_bugs import BACKUP_BUGS
-from .copy_bugs import COPY_BUGS
+from .copy_bugs import COPY_BUGS, writers_resumed_late
 from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .planted_bugs import PlantedBug
@@ -35,6 +35,12 @@ def draw_for_copies(seed: int) -> Draw:
     return Draw.only(seed, "registers", "slow_copies", limits=["views", "copies"], faults_s=0)
 
 
+def draw_for_throttling(seed: int) -> Draw:
+    """Writers need batches and indexes to outrun a repair in most seeds."""
+    features = ("documents", "batches", "plain_indexes", "unique_indexes", "slow_copies")
+    return Draw.only(seed, *features, limits=["copies"], faults_s=0)
+
+
 def draw_for_queue(seed: int) -> Draw:
     return Draw.only(seed, "queue", "impatient_callers", faults_s=0)
 
@@ -48,6 +54,8 @@ def search_for(bug: PlantedBug) -> Search:
         return Search(draw_for_retries)
     if bug in QUEUE_BUGS:
         return Search(draw_for_queue)
+    if bug is writers_resumed_late:
+        return Search(draw_for_throttling)
     if bug in COPY_BUGS:
         return Search(draw_for_copies)
     if bug in INDEX_BUGS:

@@ -131,6 +131,8 @@ class History:
     """Keys whose operations are not in this history, because their workload checks them itself."""
     changes_by_group: Mapping[int, int] | None = None
     """How often the keys of this history have changed, if a ledger has counted that apart from the other keys."""
+    throttled: list[tuple[float, float]] = field(default_factory=list)
+    """The disjoint periods in which a repair has throttled the writers that outran it (P22)."""
     violations: list[str] = field(default_factory=list)
     operation_count: int = 0
     on_violation: Callable[[str], None] = lambda what: None
@@ -150,6 +152,15 @@ class History:
         for mutation in self.mutations:
             if mutation.completion is Completion.INFO:
                 mutation.returned = min(mutation.returned, now)
+
+    def was_mostly_throttled(self, start: float, end: float) -> bool:
+        """Whether writers were throttled for more than half of this period.
+
+        A request may time out then (P6): it can need several group commits, and wait for the locks of others. A
+        shorter wait must not excuse a request that hangs for another reason.
+        """
+        overlaps = (min(end, until) - max(start, since) for since, until in self.throttled)
+        return sum(overlap for overlap in overlaps if overlap > 0) > (end - start) / 2
 
     def add_violation(self, what: str) -> None:
         self.violations.append(what)

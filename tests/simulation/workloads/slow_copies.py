@@ -1,7 +1,8 @@
 """Rebuilds a replica under writes, so slowly that the snapshot transfer outlasts any view and the log (P22).
 
 The transfer has a low rate limit or a slow link, which may break. Any transfer finishes once writes stop, so this one
-must finish while clients are still writing, on its first attempt, and without causing a request to fail.
+must finish while clients are still writing, and on its first attempt. A request may fail only if the source has
+throttled the writers for most of its timeout.
 """
 
 import asyncio
@@ -28,8 +29,8 @@ SLOW_LINK_CHANCE = 0.5
 """Otherwise the rate limit is low."""
 
 CHUNK_S_MAX = 0.03
-"""No request may fail here, so half of the link must carry the rows of all waiting requests within their timeout.
-test_live_copies.py shows that a copy also ends over a slower one."""
+"""Few requests should time out, so half of the link carries the rows of all waiting requests within their timeout.
+test_live_copies.py shows that a transfer also ends over a slower link."""
 
 BREAK_CHANCE = 0.5
 
@@ -45,6 +46,7 @@ class SlowCopy:
         self._group = leader.group
         members = [machine for machine in machines if machine.node_id in leader.configuration.members]
         self._target: Machine = self._rng.choice([each for each in members if each.node_id != leader.node_id])
+        self._checked_at = asyncio.get_running_loop().time()
 
     async def run(self) -> None:
         """Returns when the replica has caught up. Raises LivenessViolation."""
@@ -61,6 +63,7 @@ class SlowCopy:
                     stream.sever(NOTICE_S)
 
             def find_problem() -> str | None:
+                self._record_throttling()
                 if running.get(group, first) is not first:
                     reason = target.node.snapshots.installer._needs[group].last_failure
                     raise LivenessViolation(f"under writes, the copy of group {group} begins again: {reason}")
@@ -68,6 +71,14 @@ class SlowCopy:
 
             await simulator._wait_until_none(find_problem, COPY_S_MAX, "after a copy has begun under writes")
         simulator.trace.count("slow copy ended under writes")
+
+    def _record_throttling(self) -> None:
+        """If a source throttles writers now, count the time since the last check as throttled."""
+        now = asyncio.get_running_loop().time()
+        sources = [machine.node.snapshots.source for machine in self._simulator.machines]
+        if any(served.brake.has_priority for source in sources for served in source._copies.values()):
+            self._simulator.history.throttled.append((self._checked_at, now))
+        self._checked_at = now
 
     @contextmanager
     def _slowed(self) -> Iterator[None]:

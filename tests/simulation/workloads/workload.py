@@ -441,14 +441,18 @@ class WorkloadClient:
             self._check_failure(outcome)
 
     def _check_failure(self, outcome: object, *more: type[RingholdError]) -> None:
-        """Report a violation if the error has no explanation in a fault, or if there are no faults."""
+        """Report a violation if the error has no explanation in a fault, a freeze or a repair that writers outrun."""
         if self.may_meet_freezes and isinstance(outcome, ReadOnly):
             self._trace.count("write: READ_ONLY")
             return
         self._trace.count("failed operation")
         if not isinstance(outcome, (*REFUSALS, *more)):
             self._history.add_violation(f"{self.name} got {outcome!r}")
-        elif not self._settings.may_fail:
+        elif self._settings.may_fail:
+            return
+        elif self._history.was_mostly_throttled(self._now - self._settings.timeout_s, self._now):
+            self._trace.count("failed while writers outran a repair")
+        else:
             reason = outcome.reason if isinstance(outcome, RingholdError) else ""
             self._history.add_violation(
                 f"{self.name} failed in a healthy cluster at {self._now:.3f}: {reason} {outcome}"
