@@ -28,7 +28,7 @@ def test_a_seed_finds_a_transfer_that_does_not_end_or_stalls_writers(bug: str) -
     assert result.counts["slow copy ended under writes"]
 
 
-def test_requests_may_time_out_while_writers_outrun_a_repair() -> None:
+def test_writes_may_time_out_while_writers_outrun_a_repair() -> None:
     """The timeout is short, because few seeds throttle their writers for as long as the usual one."""
     impatient = WorkloadSettings(0.04, 1.0, may_fail=False)
 
@@ -38,8 +38,12 @@ def test_requests_may_time_out_while_writers_outrun_a_repair() -> None:
         await run.simulator.run_workload_during(impatient, SlowCopy(run.simulator).run())
         await run.finish()
 
-    results = (run_mixed(draw_for_throttling(seed), script) for seed in range(TEST_SEEDS_MAX))
-    assert any(result.counts["failed while writers outran a repair"] and not result.violations for result in results)
+    for seed in range(TEST_SEEDS_MAX):
+        result = run_mixed(draw_for_throttling(seed), script)
+        assert all("failed in a healthy cluster" in each for each in result.violations), result.describe()
+        if result.counts["failed while writers outran a repair"] and not result.violations:
+            return
+    pytest.fail("no seed has had timeouts, all of which a repair explains")
 
 
 @pytest.mark.parametrize(

@@ -156,8 +156,8 @@ class History:
     def was_mostly_throttled(self, start: float, end: float) -> bool:
         """Whether writers were throttled for more than half of this period.
 
-        A request may time out then (P6): it can need several group commits, and wait for the locks of others. A
-        shorter wait must not excuse a request that hangs for another reason.
+        P6 does not apply then. A write may time out, because it can need several group commits, and can wait for
+        locks, also in another partition. A shorter wait must not excuse a write that hangs for another reason.
         """
         overlaps = (min(end, until) - max(start, since) for since, until in self.throttled)
         return sum(overlap for overlap in overlaps if overlap > 0) > (end - start) / 2

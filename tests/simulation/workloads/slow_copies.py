@@ -1,15 +1,16 @@
 """Rebuilds a replica under writes, so slowly that the snapshot transfer outlasts any view and the log (P22).
 
 The transfer has a low rate limit or a slow link, which may break. Any transfer finishes once writes stop, so this one
-must finish while clients are still writing, and on its first attempt. A request may fail only if the source has
-throttled the writers for most of its timeout.
+must finish while clients are still writing, and on its first attempt. No request may fail, except for a write that
+times out after the source has throttled writers for more than half of its timeout.
 """
 
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
+from math import inf
 
-from ringhold.node.snapshots import chunks
+from ringhold.node.snapshots import brake, chunks
 
 from ..checkers.copy_checker import shared_rows
 from ..checkers.index_ledger import GROUPS
@@ -46,7 +47,8 @@ class SlowCopy:
         self._group = leader.group
         members = [machine for machine in machines if machine.node_id in leader.configuration.members]
         self._target: Machine = self._rng.choice([each for each in members if each.node_id != leader.node_id])
-        self._checked_at = asyncio.get_running_loop().time()
+        self._checked_at = inf
+        self._bytes_sent, self._sent_at = 0, -inf
 
     async def run(self) -> None:
         """Returns when the replica has caught up. Raises LivenessViolation."""
@@ -73,10 +75,18 @@ class SlowCopy:
         simulator.trace.count("slow copy ended under writes")
 
     def _record_throttling(self) -> None:
-        """If a source throttles writers now, count the time since the last check as throttled."""
+        """If writers wait now for a transfer that advances, count the time since the last check as throttled.
+
+        A brake must release the writers when the stream stands still, so one that stays on excuses nothing.
+        """
         now = asyncio.get_running_loop().time()
         sources = [machine.node.snapshots.source for machine in self._simulator.machines]
-        if any(served.brake.has_priority for source in sources for served in source._copies.values()):
+        bytes_sent = sum(source.bytes_sent for source in sources)
+        if bytes_sent != self._bytes_sent:
+            self._bytes_sent, self._sent_at = bytes_sent, now
+        is_advancing = now - self._sent_at <= 2 * brake.WAIT_S_MAX
+        is_held = any(served.brake._timer is not None for source in sources for served in source._copies.values())
+        if is_held and is_advancing and self._checked_at < now:
             self._simulator.history.throttled.append((self._checked_at, now))
         self._checked_at = now
 

@@ -441,7 +441,10 @@ class WorkloadClient:
             self._check_failure(outcome)
 
     def _check_failure(self, outcome: object, *more: type[RingholdError]) -> None:
-        """Report a violation if the error has no explanation in a fault, a freeze or a repair that writers outrun."""
+        """Report a violation if the error has no explanation in a fault, a freeze or a repair that writers outrun.
+
+        `more` are further errors that a fault explains. The callers for writes name `InDoubt`.
+        """
         if self.may_meet_freezes and isinstance(outcome, ReadOnly):
             self._trace.count("write: READ_ONLY")
             return
@@ -450,13 +453,18 @@ class WorkloadClient:
             self._history.add_violation(f"{self.name} got {outcome!r}")
         elif self._settings.may_fail:
             return
-        elif self._history.was_mostly_throttled(self._now - self._settings.timeout_s, self._now):
+        elif InDoubt in more and self._timed_out_in_a_repair(outcome):
             self._trace.count("failed while writers outran a repair")
         else:
             reason = outcome.reason if isinstance(outcome, RingholdError) else ""
             self._history.add_violation(
                 f"{self.name} failed in a healthy cluster at {self._now:.3f}: {reason} {outcome}"
             )
+
+    def _timed_out_in_a_repair(self, outcome: object) -> bool:
+        """Whether a repair that writers outrun explains this failure of a write."""
+        is_timeout = isinstance(outcome, (InDoubt, Unavailable))
+        return is_timeout and self._history.was_mostly_throttled(self._now - self._settings.timeout_s, self._now)
 
 
 def has_reason(outcome: object, reason: str) -> bool:
