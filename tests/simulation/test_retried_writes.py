@@ -119,3 +119,42 @@ def test_retries_under_faults_while_the_level_is_raised_and_a_period_ends(featur
     result = run_mixed(Draw.only(seed, *features, faults_s=12), script)
     assert not result.violations, result.describe()
     assert bool(found) == (features is WITH_IDS)
+
+
+def suspended_during(write):
+    """Each first attempt is on its way when all machines are suspended, a little later each time."""
+
+    async def script(run: MixedRun) -> None:
+        await run.start()
+        simulator = run.simulator
+        for after_ms in range(0, 12, 2):
+            await simulator.wait_until_healthy()
+            await asyncio.gather(write(run), simulator._nemesis._suspend(after_ms / 1000))
+            await pass_time(2)
+        await simulator.wait_until_healthy()
+        await run.finish()
+
+    return script
+
+
+async def stock_sets(run):
+    client = run.activities["plain_service"].clients[0]
+    client._settings = WorkloadSettings(0.0, 10.0, may_fail=True)
+    await asyncio.gather(*(client._set(client.endpoints[0], 0.0, key, b"a") for key in KEYS))
+
+
+async def batches_with_ids(run):
+    client = run.activities["documents"].clients[0]
+    client._settings = WorkloadSettings(0.0, 10.0, may_fail=True)
+    await asyncio.gather(*(client._write_batch() for _ in range(6)))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("features", "write"), [(WITH_IDS, stock_sets), (("documents", "batches", "batch_ids"), batches_with_ids)]
+)
+def test_a_first_attempt_may_expire_during_a_suspension(features, write):
+    """A new anchor could apply it twice, so the node refuses it. The checkers confirm that it has no effect."""
+    result = run_mixed(Draw.only(0, *features, faults_s=0), suspended_during(write))
+    assert result.violations == []
+    assert result.counts["attempt expired during a suspension"]

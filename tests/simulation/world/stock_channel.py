@@ -72,6 +72,7 @@ class StockChannel:
             previous = [(PREVIOUS_ATTEMPTS_KEY, str(attempts))] if attempts else []
             if not (attempts and self._adds_ids and method in WRITES):
                 code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
+                outcome = window.as_timeout_if_expired(outcome)
             elif window.is_open:
                 with window.retrying():
                     code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
