@@ -154,7 +154,14 @@ async def batches_with_ids(run):
     ("features", "write"), [(WITH_IDS, stock_sets), (("documents", "batches", "batch_ids"), batches_with_ids)]
 )
 def test_a_first_attempt_may_expire_during_a_suspension(features, write):
-    """A new anchor could apply it twice, so the node refuses it. The checkers confirm that it has no effect."""
+    """With a new anchor it could be applied twice, so the node refuses it. It must then have no effect."""
     result = run_mixed(Draw.only(0, *features, faults_s=0), suspended_during(write))
     assert result.violations == []
     assert result.counts["attempt expired during a suspension"]
+
+
+@pytest.mark.exhaustive
+def test_a_write_without_an_id_does_not_expire_during_a_suspension():
+    result = run_mixed(Draw.only(0, *WITHOUT_IDS, faults_s=0), suspended_during(stock_sets))
+    assert result.violations == []
+    assert not result.counts["attempt expired during a suspension"]

@@ -9,8 +9,11 @@ from simulation.bugs.searches import draw_for_throttling, search_for
 from simulation.checkers.history import History
 from simulation.workloads.mixed_run import MixedRun, run_mixed
 from simulation.workloads.slow_copies import SlowCopy
+from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
 from simulation.world.workers import run_with_bug
+
+from ringhold.api.errors import InDoubt, error_for
 
 pytestmark = pytest.mark.exhaustive
 
@@ -59,3 +62,20 @@ def test_writes_may_time_out_while_writers_outrun_a_repair() -> None:
 )
 def test_only_throttling_during_most_of_a_request_excuses_it(throttled, is_excused) -> None:
     assert History(throttled=throttled).was_mostly_throttled(10, 20) == is_excused
+
+
+@pytest.mark.parametrize("feature", ["registers", "plain_service"])
+def test_throttling_excuses_only_the_timeouts_of_writes(feature) -> None:
+    async def script(run: MixedRun) -> None:
+        await run.start()
+        run.simulator.history.throttled.append((-100, 100))
+        client = run.activities[feature].clients[0]
+        client._settings = WorkloadSettings(0.0, 10.0, may_fail=False)
+        for reason in ("IN_DOUBT", "NO_QUORUM", "LOCKED", "TIMED_OUT", "OVERLOADED", "NOT_READY"):
+            client._check_failure(error_for(reason, "write"), InDoubt)
+        client._check_failure(error_for("NO_QUORUM", "read"))
+        await run.finish()
+
+    result = run_mixed(Draw.only(0, feature, faults_s=0), script)
+    reported = [each.rpartition(": ")[2] for each in result.violations]
+    assert reported == ["OVERLOADED write", "NOT_READY write", "NO_QUORUM read"]

@@ -36,7 +36,7 @@ class PlainClient(WorkloadClient):
 
     def __init__(self, simulator: Simulator, ledger: Ledger) -> None:
         first, network = simulator.clients[0], ClientNetwork(simulator._client_network)
-        history = History(on_violation=simulator.history.add_violation)
+        history = History(throttled=simulator.history.throttled, on_violation=simulator.history.add_violation)
         rng = simulator._derived_rng()
         super().__init__("plain", first.endpoints, network, first._call_clock, rng, history, simulator.trace)
         simulator.history.other_keys.update(KEYS)

@@ -1,8 +1,8 @@
 """Rebuilds a replica under writes, so slowly that the snapshot transfer outlasts any view and the log (P22).
 
 The transfer has a low rate limit or a slow link, which may break. Any transfer finishes once writes stop, so this one
-must finish while clients are still writing, and on its first attempt. No request may fail, except for a write that
-times out after the source has throttled writers for more than half of its timeout.
+must finish while clients are still writing, and on its first attempt. No request may fail, but a write may time
+out if the source has throttled writers for more than half of its timeout.
 """
 
 import asyncio

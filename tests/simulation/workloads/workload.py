@@ -65,6 +65,9 @@ TOKEN_CHECKSUM_BYTES = 8
 REFUSALS = (Unavailable, Overloaded)
 """Errors that mean that nothing was applied and that a retry may succeed."""
 
+TIMEOUT_REASONS = ("IN_DOUBT", "NO_QUORUM", "LOCKED", "TIMED_OUT")
+"""How a request ends if it has waited for group commits or locks until its deadline."""
+
 
 @dataclass(frozen=True, slots=True)
 class WorkloadSettings:
@@ -443,7 +446,8 @@ class WorkloadClient:
     def _check_failure(self, outcome: object, *more: type[RingholdError]) -> None:
         """Report a violation if the error has no explanation in a fault, a freeze or a repair that writers outrun.
 
-        `more` are further errors that a fault explains. The callers for writes name `InDoubt`.
+        `more` are further errors that a fault explains. A repair explains only the timeouts of calls that name
+        `InDoubt` there: all writes, and the reads of the clients that check both alike.
         """
         if self.may_meet_freezes and isinstance(outcome, ReadOnly):
             self._trace.count("write: READ_ONLY")
@@ -462,8 +466,8 @@ class WorkloadClient:
             )
 
     def _timed_out_in_a_repair(self, outcome: object) -> bool:
-        """Whether a repair that writers outrun explains this failure of a write."""
-        is_timeout = isinstance(outcome, (InDoubt, Unavailable))
+        """Whether a repair that writers outrun explains this failure."""
+        is_timeout = any(has_reason(outcome, reason) for reason in TIMEOUT_REASONS)
         return is_timeout and self._history.was_mostly_throttled(self._now - self._settings.timeout_s, self._now)
 
 

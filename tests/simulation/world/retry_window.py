@@ -2,7 +2,7 @@
 
 A later retry may be applied again, and no node can tell it from a new request. Only the suspension of all machines lets
 so much time pass in a run. So clients send no such retry after it, and it does not begin while one is on its way.
-A first attempt may be on its way, and then expires.
+A first attempt may be on its way, and may then expire.
 """
 
 from collections.abc import Iterator

@@ -68,11 +68,13 @@ class StockChannel:
         policy, deadline = retry_policy(self._config, method), now() + timeout_s
         headers = [(REQUEST_ID_KEY, self._rng.randbytes(16).hex())] if self._adds_ids else []
         attempts, doubt, window = 0, None, RetryWindow(self._network.network)
+        has_write_id = self._adds_ids and method in WRITES
         while True:
             previous = [(PREVIOUS_ATTEMPTS_KEY, str(attempts))] if attempts else []
-            if not (attempts and self._adds_ids and method in WRITES):
+            if not (attempts and has_write_id):
                 code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
-                outcome = window.as_timeout_if_expired(outcome)
+                if has_write_id:  # without an ID, the node replaces an anchor that has expired
+                    outcome = window.as_timeout_if_expired(outcome)
             elif window.is_open:
                 with window.retrying():
                     code, outcome = await self._attempt(first, method, request, [*headers, *previous], deadline)
