@@ -77,4 +77,5 @@ RELEASE_0_7 = Release("154a3ddc")
 RELEASE_0_8 = Release("03f8cd77")
 RELEASE_0_9 = Release("e35b0e5e")
 RELEASE_0_10 = Release("6099e3da")
-"""The previous release. It has the same storage format and feature level as 0.9.0."""
+RELEASE_0_11 = Release("08d75e8d")
+"""The previous release. It has the same storage format and feature level as 0.9.0 and 0.10.0."""
