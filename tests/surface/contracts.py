@@ -35,11 +35,6 @@ def write_protos(text, folder):
     return folder
 
 
-def renamed(text, types):
-    """The text with other names for types. RPCs keep theirs, which are on the wire."""
-    return re.sub(r"(?<!rpc )\b[A-Z]\w+", lambda name: types.get(name[0], name[0]), text)
-
-
 def wire_breaks(release_folder, present_folder):
     """What `buf breaking` finds that compiled stubs of the release would notice."""
     command = [BUF, "breaking", present_folder, "--against", release_folder]
