@@ -49,7 +49,7 @@ STUBS = {
 
 LAST = RELEASE_0_11.commit
 ANNOUNCED = [
-    line for line in Path(__file__).with_name("announced_breaks.txt").read_text().splitlines() if line[:1] not in "#"
+    line for line in Path(__file__).with_name("announced_breaks.txt").read_text().splitlines() if line[:1] != "#"
 ]
 
 
