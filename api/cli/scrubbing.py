@@ -34,7 +34,6 @@ class ScrubReport:
     uncounted: int = 0  # groups that were not counted
     uncompared: int = 0  # groups whose unique indexes were not checked
     replicas_uncompared: int = 0
-    comparison_failing_s: float = 0.0
     damage: list[Damage] = field(default_factory=list)
     rebuilding: Sequence[str] = ()
     error: RingholdError | None = None
@@ -61,7 +60,6 @@ def scrub_node(options: ClientOptions, address: str, name: str, rate: int, *, re
                 report.node, report.uncounted = message.node, message.groups_uncounted
                 report.uncompared = message.groups_uncompared
                 report.replicas_uncompared = message.replicas_uncompared
-                report.comparison_failing_s = message.comparison_failing_s
                 report.records, report.bytes, report.seconds = message.records, message.bytes, message.seconds
                 report.damage += message.damage
                 report.rebuilding = [unhealthy_text(result_of(UnhealthyReplica, each)) for each in message.unhealthy]

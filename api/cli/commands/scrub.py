@@ -15,9 +15,6 @@ if TYPE_CHECKING:
 
 app = Commands("Cluster")
 
-COMPARISON_FAILING_S_MAX = 86_400
-"""The threshold of the alert RingholdReplicasNotCompared. A replica that is briefly down must not fail a scrub."""
-
 
 @app.subcommand("scrub", "ringhold scrub --all", "ringhold scrub --node node-2 --rate 10000000")
 def scrub_nodes(
@@ -32,8 +29,8 @@ def scrub_nodes(
     """Check stored data, repair damage and compare replicas.
 
     Damaged data is repaired in place or rebuilt from other replicas. Differences between replicas are only reported.
-    The exit code is 1 if either was found, and 4 if a node is unavailable or comparisons have failed for over a day.
-    Ctrl-C stops the scrub.
+    The exit code is 1 if either was found, and 4 if a node is unavailable or a comparison could not be made. Ctrl-C
+    stops the scrub.
     """
     from ..scrubbing import scrub_node, scrub_view
 
@@ -66,8 +63,8 @@ def report_failures(reports: "Sequence[ScrubReport]", *, rebuild: bool) -> list[
     if any(report.damage for report in reports):
         codes.append(ExitCode.FAILURE)
     for report in reports:
-        if report.comparison_failing_s > COMPARISON_FAILING_S_MAX:
-            print_error(f"{report.node}: comparisons have failed for over a day; see `replica_not_compared` in its log")
+        if report.error is None and not rebuild and (report.replicas_uncompared or report.uncompared):
+            print_error(f"{report.node}: the scrub is incomplete; repeat it when `ringhold health` succeeds")
             codes.append(ExitCode.UNAVAILABLE)
     return codes
 

@@ -13,7 +13,6 @@ from support.gateways import replicas_have
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold.api.client import Client
-from ringhold.node.scrub.progress import SCRUB_KEY, FailedComparisons, ScrubRecord
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum, verify_checksum
 
@@ -109,25 +108,17 @@ def test_the_runbook_rebuilds_a_replica_that_differs(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
-def test_a_scrub_fails_once_comparisons_have_failed_for_a_day(tmp_path: Path) -> None:
-    """A peer that is briefly down does not change the exit code."""
+def test_a_scrub_that_could_not_compare_fails(tmp_path: Path) -> None:
+    """Its exit code must not say that the replicas agree."""
     node, peer = nodes = node_processes(tmp_path, 2, ["--partitions", "1", "--engine", "sqlite"])
     command = "scrub", "--endpoints", node.grpc
     with running_nodes(nodes):
-        peer.kill()
         assert run_ringhold(*command).returncode == 0
+        peer.kill()
+        ended = run_ringhold(*command)
         assert "ringhold_replicas_uncompared 1.0" in metrics_of(node)
-        node.kill()
-        with closing(sqlite3.connect(next(node.data_dir.rglob("rows.sqlite")), isolation_level=None)) as database:
-            (row,) = database.execute("SELECT value FROM rows WHERE key = ?", (SCRUB_KEY,)).fetchone()
-            record = ScrubRecord.decode(row)
-            record.uncompared[1] = FailedComparisons(*(at_ms - 86_400_000 for at_ms in record.uncompared[1]))
-            database.execute("UPDATE rows SET value = ? WHERE key = ?", (record.encode(), SCRUB_KEY))
-        with running_nodes(nodes):
-            peer.kill()
-            ended = run_ringhold(*command)
     assert ended.returncode == 4
-    assert "comparisons have failed for over a day" in ended.stderr
+    assert "the scrub is incomplete" in ended.stderr
 
 
 def test_a_scrub_reports_damage_of_a_single_node(tmp_path: Path) -> None:
