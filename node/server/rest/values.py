@@ -1,5 +1,6 @@
 """Reads the strings, index values and JSON in a request. All functions raise InvalidRequest."""
 
+import json
 import re
 from typing import Any, TypeVar
 from urllib.parse import unquote_to_bytes
@@ -9,6 +10,7 @@ import msgspec
 from ....api._internal.documents.json_forms import TypeName, parse_bytes, parse_index_value
 from ....api._internal.indexes.index_values import IndexValue
 from ....api.errors import InvalidRequest, Reason
+from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
 from .models import WrittenIndexValue
 from .problems import malformed
@@ -19,6 +21,8 @@ Fields = dict[str, Any]
 
 BAD_ESCAPE = re.compile(r"%(?![0-9A-Fa-f]{2})")
 MESSAGE_CHARACTERS_MAX = 300
+HANDWRITTEN_BYTES_MAX = 16 * KIB
+"""JSON of up to this size is searched for repeated names. Only people write those, and a longer search would stall."""
 TYPED_CHARACTERS_MAX = 4_100
 """Enough for all digits of the largest number."""
 
@@ -47,9 +51,24 @@ def unescape(text: str) -> str:
 
 def decode_json(text: bytes, model: type[Model], what: str) -> Model:
     try:
-        return msgspec.json.decode(text, type=model)
+        decoded = msgspec.json.decode(text, type=model)
+        if len(text) <= HANDWRITTEN_BYTES_MAX:
+            _decode_strictly(text.decode(errors="replace"))
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise malformed(f"{what} is not valid: {decoding_problem(str(error))[:MESSAGE_CHARACTERS_MAX]}") from error
+    return decoded
+
+
+def refuse_repeated_names(members: list[tuple[str, Any]]) -> None:
+    """msgspec would keep the last member of a name, and so drop a filter or a condition."""
+    names = set()
+    for name, _ in members:
+        if name in names:
+            raise msgspec.DecodeError(f"an object has {name!r} twice")
+        names.add(name)
+
+
+_decode_strictly = json.JSONDecoder(object_pairs_hook=refuse_repeated_names, parse_int=str, parse_float=str).decode
 
 
 def decoding_problem(message: str) -> str:
