@@ -7,11 +7,11 @@ from functools import cache
 from typing import Annotated, Any, TypeVar
 
 import typer
-from typer.core import HAS_RICH, TyperCommand
+from typer.core import HAS_RICH
 
 from .local_directory import local_directory
 from .options import ClientOptions
-from .parsers import SHARED_OPTIONS, CommandGroup, group_option
+from .parsers import SHARED_OPTIONS, Command, CommandGroup, group_option
 
 Function = TypeVar("Function", bound=Callable[..., None])
 
@@ -26,9 +26,7 @@ class Commands(typer.Typer):
         super().__init__(**arguments)
         self._panel = panel
 
-    def subcommand(
-        self, name: str, *lines: str, cls: type[TyperCommand] | None = None
-    ) -> Callable[[Function], Function]:
+    def subcommand(self, name: str, *lines: str, cls: type[Command] = Command) -> Callable[[Function], Function]:
         """Decorates the function of a command, whose help ends with `lines` as examples. See `with_option_groups`."""
 
         def declare(function: Function) -> Function:
@@ -90,6 +88,8 @@ def client_options(ctx: Any, values: dict[str, Any], stack: ExitStack) -> Client
         return shell.in_shell(typed)
     options = ClientOptions(**values)
     if options.local is None:
+        if "context" in typed and "endpoints" not in typed:
+            options.check_context_applies()
         return options
     command = ctx.command_path.partition(" ")[2]
     return options.in_directory(stack.enter_context(local_directory(options.local, command)), typed)
@@ -105,7 +105,7 @@ def with_shared_options(callback: Callable[..., None], names: Iterable[str] = SH
     """Add common options to the callback of a group, after its own. `CommandGroup` handles them."""
     own = inspect.signature(callback).parameters
     shared = [
-        inspect.Parameter(name, BY_NAME, default=None, annotation=Annotated[str | None, group_option(name)])
+        inspect.Parameter(name, BY_NAME, default=None, annotation=Annotated[list[str] | None, group_option(name)])
         for name in names
     ]
 

@@ -87,6 +87,16 @@ class ClientOptions(NamedTuple):
             addresses_of(settings), tls=tls, token=settings.token_source(), timeout=self.timeout_s, config=config
         )
 
+    def check_context_applies(self) -> None:
+        """Raises UsageError if the variable with endpoints would send the command for `--context` to other nodes."""
+        from ..client._transport.contexts import read_context
+
+        if self.endpoints and read_context(self.context).get("endpoints", self.endpoints) != self.endpoints:
+            raise UsageError(
+                f"--context {self.context} has other endpoints than RINGHOLD_ENDPOINTS: unset that variable, "
+                "or choose the nodes with --endpoints"
+            )
+
     def in_directory(self, directory: LocalDirectory, typed: Mapping[str, Any]) -> "ClientOptions":
         """The options for `--local`, which ignore the environment's connection settings. Raises CommandFailed."""
         for name in sorted(set(CONNECTION_OPTIONS).intersection(typed) - {"local", "token_file"}):

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from .._internal.documents.json_forms import json_bytes
 from .._internal.escaping import escaped, escaped_json
+from .errors import UsageError, print_note
 from .terminal_encoding import as_shown
 
 if TYPE_CHECKING:
@@ -79,6 +80,14 @@ class Unwrapped:
 
 def show_table(table: "RenderableType") -> None:
     console().print(table, crop=False)
+
+
+def report_cut_table(shown: int, plural: str) -> None:
+    """Tell a person that a table has more rows. Raises UsageError in a pipe or a file, which would take it for all."""
+    message = f"the table has only the first {shown} {plural}; use -o plain or -o json for all"
+    if not sys.stdout.isatty():
+        raise UsageError(message)
+    print_note(message)
 
 
 def write_stdout(text: bytes) -> None:

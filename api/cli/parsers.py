@@ -58,6 +58,9 @@ SHARED_OPTIONS = {
 }
 """The options of all client commands. A group passes them to its subcommand, which rejects one that it lacks."""
 
+OVERRIDABLE = ("--output", "--timeout")
+"""These neither select nor name anything, so a later value may replace an earlier one, such as that of an alias."""
+
 
 def flags_of(name: str) -> list[str]:
     return [f"--{name.replace('_', '-')}", *(["-o"] if name == "output" else [])]
@@ -98,15 +101,13 @@ def seconds_parser(minimum: float, maximum: float = inf) -> Callable[[str | floa
 
 
 class CommandGroup(TyperGroup):
-    """Passes the common options to the subcommand, before the subcommand's own options, which take precedence."""
+    """Passes the common options to the subcommand, before the subcommand's own options."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name, command, own = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
         if command is not None:
             prepare_help(command, ctx)
-        shared = [
-            f"{flags_of(each)[0]}={ctx.params[each]}" for each in SHARED_OPTIONS if ctx.params.get(each) is not None
-        ]
+        shared = [f"{flags_of(each)[0]}={value}" for each in SHARED_OPTIONS for value in ctx.params.get(each) or ()]
         return name, command, [*shared, *own]
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
@@ -159,7 +160,37 @@ def split_arguments(command: Any, words: Sequence[str]) -> SplitArguments:
     return SplitArguments(options, positional, option, missing)
 
 
-class RecordCommand(TyperCommand):
+class Command(TyperCommand):
+    """Refuses different values for an option that takes one. Typer would keep the last, and drop a filter or a name."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        parser = self.make_parser(ctx)
+        options: list[Any] = [each for each in self.get_params(ctx) if each.param_type_name == "option"]
+        single = [each for each in options if not (each.is_flag or each.multiple or each.opts[0] in OVERRIDABLE)]
+        for each in single:
+            parser.add_option(each, each.opts, each.name, action="append", nargs=each.nargs)
+        given = parser.parse_args(list(args))[0]
+        for each in single:
+            if len(set(given.get(each.name, ()))) > 1 and not ctx.resilient_parsing:
+                ctx.fail(repetition_text(each.opts[0]))
+        return super().parse_args(ctx, args)
+
+
+def repetition_text(flag: str) -> str:
+    """Why a repeated option is refused, and what to write instead.
+
+    >>> repetition_text("--seeds")
+    '--seeds is given several times, but takes one value: separate the addresses by commas'
+    """
+    remedies = {
+        "--filter": """combine the filters, as in '{"$and": [A, B]}'""",
+        "--endpoints": "separate the addresses by commas",
+        "--seeds": "separate the addresses by commas",
+    }
+    return f"{flag} is given several times, but takes one value: {remedies.get(flag, 'give it once')}"
+
+
+class RecordCommand(Command):
     """A command whose arguments may be negative numbers, without `--` before them."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:

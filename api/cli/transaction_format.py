@@ -19,6 +19,7 @@ from ..client.operations import Compare, CompareField, CompareNumber, CompareRea
 from ..errors import InvalidRequest, Reason
 from .errors import CommandFailed, UsageError
 from .output import OutputView
+from .parsers import repetition_text
 from .words import QUOTED, split_words, unquoted
 
 SECTIONS = ("compares", "success", "failure")
@@ -149,6 +150,9 @@ def parse_operation(words: Sequence[str], verbs: Mapping[str, Verb]) -> Operatio
     required_arguments, required_options = split_options(verb.usage.partition("[")[0].split()[1:])
     if options.keys() - all_options or any(value for name in SWITCHES for value in options.get(name, ())):
         raise UsageError(f"expected {verb.usage}")
+    for flag in ("--ttl", "--set-ttl"):
+        if len(set(options.get(flag, ()))) > 1:
+            raise UsageError(repetition_text(flag))
     ttl = parse_ttl(options.get("--ttl", [NEVER])[-1])
     if required_options.keys() - options or not len(required_arguments) <= len(arguments) <= len(all_arguments):
         raise UsageError(f"expected {verb.usage}")

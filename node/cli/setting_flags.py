@@ -7,15 +7,15 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperCommand
 
 from ...api.cli.declarations import option, with_signature
+from ...api.cli.parsers import Command
 from . import deprecated
 
 ConfigFile = Annotated[Path | None, option("--config FILE", "TOML file with settings.")]
 
 
-class CommandWithSettings(TyperCommand):
+class CommandWithSettings(Command):
     """A command with a flag for each setting. Its function gets the given ones by `given_flags`.
 
     The flags are made when the command is used, because NodeConfig is slow to import.

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 from ..declarations import Commands, argument, option
 from ..errors import print_note
 from ..options import ClientOptions
-from ..output import OutputFormat, count_text, show_table, write_stdout
+from ..output import OutputFormat, count_text, report_cut_table, show_table, write_stdout
 from ..parsers import CsvCommand
 from .planned_queries import KeyOptions
 from .records import PANEL
@@ -55,7 +55,7 @@ def aggregate_records(
 
     Results are exact. For a number that is stored as a string, write `total:number`. `-o csv` prints one row per group.
     """
-    from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
+    from ..views.aggregates import TABLE_ROWS_MAX, aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
 
     with options.connect() as client:
         result = client.aggregate(
@@ -68,6 +68,8 @@ def aggregate_records(
         )
     if options.output is OutputFormat.TABLE:
         show_table(aggregate_table(result))
+        if len(result.groups) > TABLE_ROWS_MAX:
+            report_cut_table(TABLE_ROWS_MAX, "groups")
     elif options.output is OutputFormat.CSV:
         write_aggregate_csv(result)
     else:

@@ -12,7 +12,7 @@ from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
 from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
-from ..output import OutputFormat, count_text, json_line, number_view, show_table, write_stdout
+from ..output import OutputFormat, count_text, json_line, number_view, report_cut_table, show_table, write_stdout
 from ..parsers import RecordCommand
 from ..views.records import (
     ListView,
@@ -322,14 +322,16 @@ def show_results(
     If more may follow the limit, their token is in the last line of JSON, or on stderr. The token of the previous page
     is in the first line. A script that only limits the results gets no note.
     """
+    token = None
     if output is OutputFormat.TABLE:
         rows = list(itertools.islice(results, TABLE_ROWS_MAX))
         show_table(view.table(rows))
         if results.stale:
             show_table(age_line(results.behind_ms))
-        token = results.next_page_token
         if len(rows) == TABLE_ROWS_MAX and next(results, None) is not None:
-            print_note(f"showing the first {TABLE_ROWS_MAX} {plural}; use -o plain or -o json for all")
+            report_cut_table(TABLE_ROWS_MAX, plural)
+        else:
+            token = results.next_page_token
     else:
         for number, result in enumerate(results, 1):
             if output is OutputFormat.PLAIN:

@@ -8,7 +8,7 @@ import msgspec
 from ..._internal.aggregates.results import Aggregate, AggregateGroup, report_of
 from ..._internal.documents.json_layout import on_one_line
 from ..._internal.escaping import escaped_json
-from ..output import borderless_table, stacked, styled, tab_separated
+from ..output import borderless_table, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -53,10 +53,7 @@ def aggregate_table(result: Aggregate) -> "RenderableType":
         table.add_row(*map(styled, cells_of(result, group, *fields)))
     margin = ["total", *[""] * (len(fields) - 1)] if fields else []
     table.add_row(*(styled(each, "bold" if fields else "") for each in (*margin, *cells_of(result, result.total))))
-    if len(result.groups) <= TABLE_ROWS_MAX:
-        return table
-    note = f"showing the first {TABLE_ROWS_MAX} of {len(result.groups)} groups; use -o plain or -o json for all"
-    return stacked(table, styled(note, "dim"))
+    return table
 
 
 def cells_of(result: Aggregate, group: AggregateGroup, *fields: str) -> list[str]:

@@ -259,14 +259,18 @@ def test_partial_results(command: list[str], ringhold: RunCommand) -> None:
 
 
 def test_long_table(ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A table shows a limited number of matches and says so."""
+    """A table shows a limited number of matches, and a script must not take them for all."""
     monkeypatch.setattr(queries, "TABLE_ROWS_MAX", 2)
     for key in ("1", "2", "3"):
         ringhold("set", key, "v", "--index", "name=x")
     ended = ringhold("find", "name", "x")
     assert b"2 matches" in ended.out
-    assert "showing the first 2 matches" in ended.err
-    assert ringhold("find", "name", "x", "--limit", "2").err == ""
+    assert (ended.code, "only the first 2 matches" in ended.err) == (2, True)
+    whole = ringhold("find", "name", "x", "--limit", "2")
+    assert (whole.code, whole.err) == (0, "")
+    monkeypatch.setattr("sys.stdout.isatty", lambda: True)
+    seen = ringhold("find", "name", "x")
+    assert (seen.code, "only the first 2 matches" in seen.err) == (0, True)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,8 @@ import typer
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
+from ringhold.api.cli.parsers import OVERRIDABLE
+from ringhold.api.cli.program import CommandLineError
 from ringhold.node.cli.root import PROGRAM
 
 
@@ -27,15 +29,81 @@ def ringhold(
 def test_shared_options_before_the_command(
     ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Options before the command override the environment. Options after it override both."""
+    """Options before the command override the environment. A later format overrides an earlier one."""
     ringhold("set", "k", "v")
     endpoints = ",".join(cluster.endpoints)
     monkeypatch.setenv("RINGHOLD_ENDPOINTS", "127.0.0.1:1")
     after = ringhold("get", "k", "--endpoints", endpoints, "-o", "json", "--timeout", "5")
     assert json.loads(after.out)["value"] == "v"
     assert ringhold("--endpoints", endpoints, "-o", "json", "--timeout", "5", "get", "k") == after
-    assert ringhold("--endpoints", "127.0.0.1:1", "-o", "json", "get", "k", "--endpoints", endpoints) == after
+    assert (
+        ringhold("--endpoints", endpoints, "-o", "plain", "get", "k", "--endpoints", endpoints, "-o", "json") == after
+    )
     assert ringhold(f"--endpoints={endpoints}", "-oplain", "get", "--", "k") == CommandResult(0, b"v", "")
+
+
+def commands_below(group, path=()):
+    for name, command in group.commands.items():
+        if hasattr(command, "commands"):
+            yield from commands_below(command, (*path, name))
+        else:
+            yield (*path, name), command
+
+
+def test_no_command_drops_the_value_of_a_repeated_option() -> None:
+    """Every option that takes one value refuses a second, apart from the format and the timeout."""
+    refused = set()
+    for path, command in commands_below(PROGRAM.parser_for(None)):
+        for option in command.get_params(command.context_class(command)):
+            flag = option.opts[0]
+            if option.param_type_name != "option" or option.is_flag or option.multiple or flag in OVERRIDABLE:
+                continue
+            with pytest.raises(CommandLineError, match=f"{flag} is given several times"):
+                command.make_context(path[-1], [flag, *["1"] * option.nargs, flag, *["2"] * option.nargs])
+            refused.add((*path, flag))
+    assert refused >= {("delete", "--filter"), ("serve", "--seeds"), ("backup", "restore", "--prefix")}
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--endpoints", "127.0.0.1:1", "delete", "k", "--endpoints", "127.0.0.1:2"],
+        ["--context", "a", "--context", "b", "delete", "k"],
+        ["--local", "a", "node", "--local", "b", "cordon", "node-1"],
+        ["delete", "--prefix=k", "--prefix", "", "--yes"],
+    ],
+)
+def test_a_repetition_is_found_in_every_position(ringhold: RunCommand, words: list[str]) -> None:
+    ringhold("set", "k", "v")
+    ended = ringhold(*words)
+    assert (ended.code, "given several times" in ended.err) == (2, True)
+    assert ringhold("get", "k").code == 0
+
+
+def test_a_repetition_that_drops_nothing_is_accepted(ringhold: RunCommand) -> None:
+    assert ringhold("set", "k", "v", "--ttl", "1h", "--ttl", "1h", "--index", "a=1", "--index", "a=2").code == 0
+    assert ringhold("set", "--index", "a=1", "--", "--ttl", "--ttl").code == 0
+
+
+def test_a_line_of_a_transaction_takes_one_ttl(ringhold: RunCommand, tmp_path) -> None:
+    (tmp_path / "txn").write_text("\nset k v --ttl 1h --ttl 1s\n")
+    ended = ringhold("txn", str(tmp_path / "txn"))
+    assert (ended.code, "--ttl is given several times" in ended.err) == (2, True)
+
+
+def test_a_variable_does_not_redirect_a_context(ringhold: RunCommand, cluster, monkeypatch, tmp_path) -> None:
+    """The command would otherwise change another cluster than the one that it names."""
+    endpoints = ",".join(cluster.endpoints)
+    contexts = (
+        f'[contexts.same]\nendpoints = "{endpoints}"\n[contexts.other]\nendpoints = "127.0.0.1:1"\n[contexts.none]'
+    )
+    (tmp_path / "contexts").write_text(contexts)
+    monkeypatch.setenv("RINGHOLD_CONTEXTS_FILE", str(tmp_path / "contexts"))
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", endpoints)
+    ended = ringhold("set", "k", "v", "--context", "other")
+    assert (ended.code, "other endpoints than RINGHOLD_ENDPOINTS" in ended.err) == (2, True)
+    for words in (["same"], ["none"], ["other", "--endpoints", endpoints]):
+        assert ringhold("set", "k", "v", "--context", *words).code == 0
 
 
 def test_shared_options_before_and_within_a_group(ringhold: RunCommand) -> None:
