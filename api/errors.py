@@ -139,7 +139,7 @@ class Reason(StrEnum):
     PARTLY_PATCHED = "PARTLY_PATCHED"
     """`patch_matches` has stopped early, or could not patch some records; resume it, or patch them by key."""
     BATCH_FAILED = "BATCH_FAILED"
-    """Part of `set_many` or of a batch with `raise_on_error` failed, and the rest was applied; see the `results`."""
+    """Part of `set_many` or of a `batch` failed, and the rest was applied; see the `results`."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The request's patches exceed a partition's limit, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
@@ -436,7 +436,7 @@ class PartlyPatched(RingholdError):
 
 
 class BatchFailed(RingholdError):
-    """Part of `set_many`, or of a batch with `raise_on_error=True`, failed. The rest was applied, and stays so."""
+    """Part of `set_many` or of a `batch` failed. The rest was applied, and stays so."""
 
     code = Code.FAILED_PRECONDITION
 
@@ -444,14 +444,12 @@ class BatchFailed(RingholdError):
     """The result or error of every operation, in the order of the batch."""
     errors_by_key: Mapping[Any, RingholdError] = MappingProxyType({})
     """The errors of `set_many`, by the keys as you passed them. Empty for `batch`, which has only `errors`."""
-
-    @property
-    def errors(self) -> dict[int, RingholdError]:
-        """The errors by position in the batch. An operation with an InDoubt error may have been applied."""
-        return {position: each for position, each in enumerate(self.results) if isinstance(each, RingholdError)}
+    errors: Mapping[int, RingholdError] = MappingProxyType({})
+    """The failures by position in the batch. An operation with an InDoubt error may have been applied."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return *super().__reduce__(), {"results": self.results, "errors_by_key": dict(self.errors_by_key)}
+        state = {"results": self.results, "errors": dict(self.errors), "errors_by_key": dict(self.errors_by_key)}
+        return *super().__reduce__(), state
 
 
 class Overloaded(RingholdError):

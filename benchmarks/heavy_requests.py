@@ -278,7 +278,7 @@ class Caller:
         """Repeats what was rejected for load."""
         left, end = list(operations), time.monotonic() + TIMEOUT_S
         while left and time.monotonic() < end:
-            results = self.client.batch(left)
+            results = self.client.batch(left, raise_on_error=False)
             self.results.update(each.reason if isinstance(each, RingholdError) else "OK" for each in results)
             left = [each for each, result in zip(left, results, strict=True) if isinstance(result, Overloaded)]
 

@@ -39,7 +39,6 @@ from .overload_callers import (
     batch_of,
 )
 from .servers import Cluster
-from .versus.drivers import raise_errors
 
 CAPACITY_CALLERS = 48
 CAPACITY_S = 3.0
@@ -312,9 +311,9 @@ def run(
         with Client(cluster.addresses, timeout=60) as client:
             client.create_index("tags", prefix=WRITTEN_PREFIX, fields=[INDEXED_FIELD])
             for number in range(KEYS // BATCH_SETS):
-                raise_errors(client.batch(batch_of(number)))
+                client.batch(batch_of(number))
             client.create_index("documents", prefix=DOCUMENT_PREFIX, fields=list(DOCUMENT_FILTER))
-            raise_errors(client.batch(Set(DOCUMENT_PREFIX + key_of(number), DOCUMENT) for number in range(KEYS)))
+            client.batch(Set(DOCUMENT_PREFIX + key_of(number), DOCUMENT) for number in range(KEYS))
             token = client.admin.create_user("root", roles=["admin"])
         gc.disable()  # a collection would count as latency
         stack.callback(gc.enable)

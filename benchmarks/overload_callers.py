@@ -120,7 +120,7 @@ async def async_clients(count: int, addresses: Sequence[str], token: str) -> Asy
             client = clients[number % count]
             try:
                 if workload == "batches":
-                    return first_reason(await client.batch(batch_of(number)))
+                    return first_reason(await client.batch(batch_of(number), raise_on_error=False))
                 if workload == "writes":
                     operation = set_of(number)
                     await client.set(operation.key, operation.value)
@@ -168,7 +168,7 @@ async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator
         def send(workload: str, number: int) -> str:
             try:
                 if workload == "batches":
-                    return first_reason(client.batch(batch_of(number)))
+                    return first_reason(client.batch(batch_of(number), raise_on_error=False))
                 if workload == "writes":
                     operation = set_of(number)
                     client.set(operation.key, operation.value)

@@ -42,7 +42,7 @@ async def write_all(client: AsyncClient, batch: Sequence[Set]) -> None:
     remaining = list(batch)
     for _ in range(50):
         try:
-            outcomes = await client.batch(remaining)
+            outcomes = await client.batch(remaining, raise_on_error=False)
         except RingholdError:
             await asyncio.sleep(0.2)
             continue

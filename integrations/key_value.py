@@ -62,7 +62,7 @@ class RingholdKeyValueStore(
     ) -> None:
         writes = [self._write_of(collection, key, entry) for key, entry in zip(keys, managed_entries, strict=True)]
         for batch in in_batches(writes):
-            raise_first_error(await self._client.batch(batch))
+            raise_first_error(await self._client.batch(batch, raise_on_error=False))
 
     async def _delete_managed_entry(self, *, key: str, collection: str) -> bool:
         return await self._client.delete(self._key(collection, key)) != 0
@@ -70,7 +70,7 @@ class RingholdKeyValueStore(
     async def _delete_managed_entries(self, *, keys: Sequence[str], collection: str) -> int:
         deleted = 0
         for batch in in_batches(Delete(self._key(collection, key)) for key in keys):
-            raise_first_error(versions := await self._client.batch(batch))
+            raise_first_error(versions := await self._client.batch(batch, raise_on_error=False))
             deleted += sum(version != 0 for version in versions)
         return deleted
 

@@ -91,7 +91,7 @@ class RingholdStorage(
     def clear(self, key: str) -> None:
         """Forgets the hits of a key."""
         deletes = [Delete(self._key(strategy, key)) for strategy in STRATEGIES]
-        self.connection.run(lambda client: raise_first_error(client.batch(deletes)))
+        self.connection.run(lambda client: raise_first_error(client.batch(deletes, raise_on_error=False)))
 
     def reset(self) -> int:
         """Forgets all hits. Returns the number of windows."""
@@ -161,7 +161,9 @@ class AsyncRingholdStorage(
 
     async def clear(self, key: str) -> None:
         async def delete_all(client: AsyncClient) -> None:
-            raise_first_error(await client.batch([Delete(self._key(strategy, key)) for strategy in STRATEGIES]))
+            raise_first_error(
+                await client.batch([Delete(self._key(strategy, key)) for strategy in STRATEGIES], raise_on_error=False)
+            )
 
         await self.connection.arun(delete_all)
 

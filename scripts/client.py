@@ -20,9 +20,11 @@ BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls", "timers", 
 SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)
 HEADER = "# Written by `make client` from _async/{}: change that module instead.\n"
 
-MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:
+MAPPING = '''def mapping(
+        self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes", *, require_separator: bool = True
+    ) -> RecordMapping[Any]:
         """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""
-        return RecordMapping(self.namespace(prefix).with_codec(codec))'''
+        return RecordMapping(self.namespace(prefix, require_separator=require_separator).with_codec(codec))'''
 
 NO_TRUTH = 'raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")'
 

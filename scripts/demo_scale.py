@@ -219,9 +219,7 @@ class Demo:
     async def _import(self, client: AsyncClient) -> None:
         for start in range(0, RECORDS, BATCH):
             keys = map(key_of, range(start, start + BATCH))
-            for outcome in await client.batch([Set(key, bytes(VALUE_BYTES)) for key in keys]):
-                if isinstance(outcome, Exception):
-                    raise outcome
+            await client.batch([Set(key, bytes(VALUE_BYTES)) for key in keys])
         self._print(f"node-1 is ready; {RECORDS:,} records of {VALUE_BYTES:,} bytes are imported")
 
     async def _wait(self, title: str) -> None:

@@ -277,7 +277,8 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
         return [store_one(client, records[0])]
     try:
         results = client.batch(
-            [Set(it.key, it.value, it.indexes, ttl=it.ttl_s, if_absent=it.if_absent) for it in records]
+            [Set(it.key, it.value, it.indexes, ttl=it.ttl_s, if_absent=it.if_absent) for it in records],
+            raise_on_error=False,
         )
     except InvalidRequest:
         middle = len(records) // 2

@@ -83,7 +83,7 @@ class Ringhold:
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         for first in range(0, len(keys), ACCOUNTS_PER_REQUEST):
-            raise_errors(self._client.batch(Set(key, b"%d" % balance) for key in keys[first:][:ACCOUNTS_PER_REQUEST]))
+            self._client.batch(Set(key, b"%d" % balance) for key in keys[first:][:ACCOUNTS_PER_REQUEST])
 
     def balances(self) -> list[int]:
         return [int(record.value) for record in self._client.scan(prefix=ACCOUNT_PREFIX)]
@@ -104,14 +104,14 @@ class AsyncRinghold:
         await self._client.set(*record)
 
     async def load(self, people: Sequence[Person]) -> None:
-        raise_errors(await self._client.batch([Set(each.key, each.value) for each in people]))
+        await self._client.batch([Set(each.key, each.value) for each in people])
 
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
-        raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
+        await self._client.batch([Set(each.key, each.value) for each in tickets])
 
     async def load_sales(self, numbers: range) -> None:
         sets = [Set(sales.key_of(each), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
-        raise_errors(await self._client.batch(sets))
+        await self._client.batch(sets)
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [record.value async for record in find_tickets(self._client, *query)]
@@ -130,12 +130,6 @@ class AsyncRinghold:
             return had >= amount
 
         return await self._client.transaction(move)
-
-
-def raise_errors(results: Sequence[object]) -> None:
-    for result in results:
-        if isinstance(result, Exception):
-            raise result
 
 
 def etcd_transfer(rpc: Any, transfer: Transfer) -> Generator[Any, Any, bool]:

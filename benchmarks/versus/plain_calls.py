@@ -19,7 +19,7 @@ from ..figures import Run
 from ..report import Report
 from ..rounds import WARM_UP_S
 from .contestants import ROOT, Contestant
-from .drivers import TIMEOUT_S, raise_errors
+from .drivers import TIMEOUT_S
 from .program import LOAD_BATCH
 from .records import FEW_MATCHES
 
@@ -118,7 +118,7 @@ def load(contestant: Contestant, stored: int) -> None:
     with contestant.client() as client:
         for numbers in batches(stored):
             sets = [Set(key_of(each), value_of(each), indexes={INDEX: city_of(each)}) for each in numbers]
-            raise_errors(client.batch(sets))
+            client.batch(sets)
 
 
 def load_declared(contestant: Contestant, stored: int) -> None:
@@ -126,7 +126,7 @@ def load_declared(contestant: Contestant, stored: int) -> None:
     with contestant.client() as client:
         client.create_index(INDEX, prefix="key-", fields=["city"])
         for numbers in batches(stored):
-            raise_errors(client.batch([Set(key_of(each), value_of(each)) for each in numbers]))
+            client.batch([Set(key_of(each), value_of(each)) for each in numbers])
 
 
 class PlainCase:

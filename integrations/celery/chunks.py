@@ -138,4 +138,4 @@ def chunk_ttl(ttl: float | None) -> float | None:
 def change_present(client: Client, mutations: Iterable[Delete | Touch]) -> None:
     """Applies the mutations to those of their records that still exist."""
     for batch in in_batches(mutations):
-        raise_first_error(client.batch(batch), but=(KeyNotFound,))
+        raise_first_error(client.batch(batch, raise_on_error=False), but=(KeyNotFound,))

@@ -28,7 +28,7 @@ from ...api.client import (
 from ..batches import TOO_LARGE, in_batches, raise_first_error
 from ..process_clients import ConnectedBackend, process_connection, ttl_of
 
-OPTIONS = {"prefix": "django/", "serializer": RedisSerializer, "timeout": 10.0}
+OPTIONS = {"prefix": "django/", "require_separator": True, "serializer": RedisSerializer, "timeout": 10.0}
 KEY_BYTES_MAX = 1024
 
 logger = logging.getLogger(__name__)
@@ -45,6 +45,11 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
         options: dict[str, Any] = OPTIONS | params.get("OPTIONS", {})
         if unknown := sorted(options.keys() - OPTIONS.keys()):
             raise ImproperlyConfigured(f"RingholdCache has the OPTIONS {', '.join(OPTIONS)}, not {', '.join(unknown)}")
+        if options["require_separator"] and str(options["prefix"])[-1:].isalnum():
+            raise ImproperlyConfigured(
+                f"RingholdCache: end the prefix {options['prefix']!r} with a separator such as '/'. If entries or "
+                'sessions are already stored without one, set the option "require_separator" to False'
+            )
         try:
             self.connection = process_connection(
                 location if isinstance(location, str) else ",".join(location), options["timeout"]
@@ -140,7 +145,7 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
 
         def delete_all(client: Client) -> None:
             for batch in in_batches(deletes):
-                raise_first_error(client.batch(batch))
+                raise_first_error(client.batch(batch, raise_on_error=False))
 
         self.connection.run(delete_all)
 
@@ -199,7 +204,7 @@ def write_all(client: Client, writes: Sequence[Set]) -> list[object]:
     results: list[object] = []
     for batch in in_batches(writes):
         try:
-            results += client.batch(batch)
+            results += client.batch(batch, raise_on_error=False)
         except InvalidRequest as error:  # nothing was applied
             results += [error] * len(batch)
     for result in results:

@@ -85,7 +85,7 @@ class CheckpointRecords:
                 for key, start in zip(self._chunk_keys(envelope), starts, strict=True)
             )
             for batch in in_batches(chunks):
-                raise_first_error(self._client.batch(batch))
+                raise_first_error(self._client.batch(batch, raise_on_error=False))
         indexes = {CHECKPOINTS: self._position(address)}
         if envelope.run is not None:
             indexes[RUNS] = self._run_value(envelope.run)

@@ -132,9 +132,11 @@ class RingholdStore(BaseStore):
                     writes[key] = self._write_of(op, present.get(key), vectors)
                     results.append(None)
         for batch in in_batches(refreshes(to_refresh)):
-            raise_first_error(self._client.batch(batch), but=(ConditionNotMet, KeyNotFound))  # changed meanwhile
+            raise_first_error(
+                self._client.batch(batch, raise_on_error=False), but=(ConditionNotMet, KeyNotFound)
+            )  # changed meanwhile
         for batch in in_batches(writes.values()):
-            raise_first_error(self._client.batch(batch))
+            raise_first_error(self._client.batch(batch, raise_on_error=False))
         return results
 
     def _write_of(self, op: PutOp, present: Record | None, vectors: Vectors) -> Set | Delete:

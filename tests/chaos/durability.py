@@ -114,7 +114,9 @@ class Rounds:
         number = self.tally.rounds
         rows = {b"once-%05d-%d" % (number, each): self._rng.randbytes(200) for each in range(ONCE_PER_ROUND)}
         with Client(self._endpoints) as client:
-            outcomes = client.batch([Set(key, value, {ONCE_INDEX: b"%d" % number}) for key, value in rows.items()])
+            outcomes = client.batch(
+                [Set(key, value, {ONCE_INDEX: b"%d" % number}) for key, value in rows.items()], raise_on_error=False
+            )
         done = {key: rows[key] for key, outcome in zip(rows, outcomes, strict=True) if isinstance(outcome, int)}
         self._unknown |= rows.keys() - done.keys()
         self._once |= done

@@ -97,7 +97,7 @@ async def prepare(name: str, scene: Scene) -> None:
         writes, store = [Set(str(n), Person(scene.owner, n)) for n in numbers], scene.people
     else:
         writes, store = [Set(f"{scene.prefix}{n}", json.dumps({**scene.filter, "n": n})) for n in numbers], scene.store
-    await store.batch(writes, raise_on_error=True)
+    await store.batch(writes)
     if name.endswith((".rebuild_index", ".cancel_rebuild", ".drop_index")):
         await store.create_index(scene.own_index, fields=["n"], prefix=scene.prefix)
 
@@ -110,12 +110,20 @@ async def run_batch(scene: Scene, *, size: int, has_id: bool) -> int:
     """The number of increments that have counted once. A small batch has one partition, and a split one has all."""
     stem = scene.free_key if size < SPLIT_OPERATIONS_MIN else f"free/{scene.owner}"
     request_id = scene.owner.encode() if has_id else None
-    results = await scene.store.batch([Increment(f"{stem}/{n}") for n in range(size)], request_id=request_id)
+    results = await scene.store.batch(
+        [Increment(f"{stem}/{n}") for n in range(size)], request_id=request_id, raise_on_error=False
+    )
     return raise_errors(results).count(1)
 
 
 async def read_batch(scene: Scene, **options: Any) -> int:
-    return len(raise_errors(await scene.store.batch([Get(scene.key, **options), Get(f"{scene.prefix}2", **options)])))
+    return len(
+        raise_errors(
+            await scene.store.batch(
+                [Get(scene.key, **options), Get(f"{scene.prefix}2", **options)], raise_on_error=False
+            )
+        )
+    )
 
 
 def raise_errors(results: list[Any]) -> list[Any]:
@@ -321,7 +329,7 @@ USES = {
     "AsyncCollection.patch": Use(lambda s: s.people.patch("1", add={"n": 1})),
     "AsyncCollection.touch": Use(lambda s: s.people.touch("1", 600)),
     "AsyncCollection.update": Use(lambda s: s.people.update("1", lambda _: s.person), lambda person: person.n == 7),
-    "AsyncCollection.batch": Use(lambda s: s.people.batch([Set("new", s.person)], raise_on_error=True), has_length(1)),
+    "AsyncCollection.batch": Use(lambda s: s.people.batch([Set("new", s.person)]), has_length(1)),
     "AsyncCollection.transaction": Use(lambda s: s.people.transaction(change_person), 1),
     "AsyncCollection.scan": Use(lambda s: length(s.people.scan()), RECORDS),
     "AsyncCollection.count": Use(lambda s: s.people.count(), RECORDS),

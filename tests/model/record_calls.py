@@ -258,7 +258,15 @@ class Batch(Call):
         return cls(tuple(some.one_of(OPERATIONS if number < 5 else MUTATIONS) for number in range(length)))
 
     async def send(self, session: Session) -> Any:
-        return await session.client.batch([each.operation() for each in self.operations])
+        failures: Any = {}
+        try:
+            results = await session.client.batch([each.operation() for each in self.operations])
+        except ringhold.BatchFailed as failure:
+            results, failures = failure.results, failure.errors
+        errors = {at: each for at, each in enumerate(results) if isinstance(each, Exception)}
+        missing = [at for at in errors if isinstance(self.operations[at], Get) and isinstance(errors[at], KeyError)]
+        assert failures == {at: each for at, each in errors.items() if at not in missing}
+        return results
 
     def expect(self, model: Model, world: World) -> Any:
         """Only for a batch that has failed as a whole."""

@@ -40,7 +40,10 @@ def raises(kind, function, *arguments, **options):
 
 
 def batch(client, *operations):
-    results = client.batch(operations)
+    try:
+        results = client.batch(operations)
+    except r.RingholdError as error:
+        results = getattr(error, "results", [error])
     for each in results:
         if isinstance(each, Exception):
             raise each
@@ -168,7 +171,7 @@ LEVEL_1 = {
     "election": elected,
     "counter": lambda c, k: c.counter(k + "2").add(2) == 2,
     "rate_limiter": lambda c, k: [c.rate_limiter(k + "2", 1, 999).acquire(0) for _ in "12"] == [True, False],
-    "views": lambda c, k: c.namespace(k[:1]).with_codec("json").get(k[1:]).value == c.mapping(codec="json")[k],
+    "views": lambda c, k: c.namespace("").with_codec("json").get(k).value == c.mapping(codec="json")[k],
     "recommission": lambda c, _: admin(c).recommission("node-1").epoch,
     "role": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.READ, b"a"),))),
     "user": with_user,
@@ -194,7 +197,7 @@ LEVEL_2 = {
     "delete_matches": lambda c, k: c.delete_matches(k, "x") == 1,
     "declared": declared,
     "unique": lambda c, k: declared(c, k, unique=True),
-    "collection": lambda c, k: c.collection(Thing, prefix=k[:1]).get(k[1:]).value == Thing(1),
+    "collection": lambda c, k: c.collection(Thing, prefix="").get(k).value == Thing(1),
     "activity": lambda c, _: len(c.admin.activity().nodes) == 1,
     "raise_level": lambda c, _: c.admin.change(r.RaiseFeatureLevel(), dry_run=True).feature_level >= 2,
     "right": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.BACKUP),))),

@@ -52,7 +52,8 @@ class IndexReader:
         """Write the records and start reading."""
         with Client(self._endpoints, timeout=DEADLINE_S) as client:
             for outcome in client.batch(
-                [Set(key, CONSTANT_VALUE, {CONSTANT_INDEX: value}) for value, key in self._expected]
+                [Set(key, CONSTANT_VALUE, {CONSTANT_INDEX: value}) for value, key in self._expected],
+                raise_on_error=False,
             ):
                 assert isinstance(outcome, int), outcome
         self._thread.start()

@@ -108,7 +108,7 @@ class LoadClient:
         mutations.append(self._history.invoke(self._rng.choice(KEYS), None, frozenset(), invoked))
         read = self._rng.choice(KEYS)
         operations: list[Operation] = [*map(operation_of, mutations), Get(read)]
-        outcomes = self._outcome(b"batch", partial(client.batch, operations))
+        outcomes = self._outcome(b"batch", partial(client.batch, operations, raise_on_error=False))
         if isinstance(outcomes, RingholdError):
             outcomes = [outcomes] * len(operations)
         else:

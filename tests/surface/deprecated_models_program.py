@@ -18,7 +18,7 @@ class User:
 
 
 with Client(endpoint, timeout=60) as client:
-    users = client.collection(User, prefix=name)
+    users = client.collection(User, prefix=f"{name}/")
     users.ensure_indexes()
     assert users.put("a", User(1), if_absent=True) == users.get("a").version
     assert users.put("a", User(1), return_previous=True).previous.value == b'{"age":1}'
@@ -28,14 +28,16 @@ with Client(endpoint, timeout=60) as client:
     assert pickle.loads(pickle.dumps(first)) == RecordPage([users.get("a")], first.next_page_token)
     assert users.page(name, page_token=first.next_page_token) == RecordPage([users.get("b")], None)
 
-    view = client.namespace(name)
+    view = client.namespace(f"{name}/")
     assert client.indexes()[name].entries == 2
     assert name in [each.name for each in client.index_definitions()]
     assert [each.name for each in view.index_definitions()] == [name]
     for reader in (client, view, users):
         assert reader.get_many(["none"], consistent=True) == [None]
 
-    keys = client.find(name).within(name.encode(), None, lambda match: match).converted(lambda match: match.key[-1:])
+    keys = (
+        client.find(name).within(f"{name}/".encode(), None, lambda match: match).converted(lambda match: match.key[-1:])
+    )
     assert [keys.next_page(), keys.next_page()] == [[b"a", b"b"], None]
     assert len(client.transaction_turns) == 0
     Set("k", "v").fill(request := Set.request_type())
@@ -63,7 +65,7 @@ class UniqueUser:
 
 
 with OwnClient(endpoint, timeout=60) as client:
-    view = client.namespace(f"own {name}")
+    view = client.namespace(f"own {name}/")
     assert view.get_many(["a", "b"], consistent=True) == [None, None]
     assert view.transaction(lambda tx: [tx.exists("a"), tx.exists("b")]) == [False, False]
     view.create_index(f"{name}.unique", fields=["age"], unique=True)
@@ -73,7 +75,7 @@ with OwnClient(endpoint, timeout=60) as client:
 
 async def use_asyncio():
     async with AsyncClient(endpoint, timeout=60) as client:
-        users = client.collection(User, prefix=name)
+        users = client.collection(User, prefix=f"{name}/")
         await users.put("c", User(3))
         assert (await users.page(name, 3)).records == await users.get_many(["c"], consistent=True)
         assert (await client.indexes())[name].entries == 3

@@ -71,9 +71,7 @@ async def load_and_measure(
     async with set_by_signal(stopped), options.new_client(AsyncClient) as client:
         print_note(f"loading {records.count:,} records with the prefix {shell_quote(records.prefix)}")
         for batch in records.batches(rng):
-            for result in await client.batch(batch):
-                if isinstance(result, RingholdError):
-                    raise result
+            await client.batch(batch)
             if stopped.is_set():
                 raise CommandFailed("interrupted before the records were loaded", AbortCode.ABORTED)
         print_note(f"running workload {workload.name.upper()}")

@@ -370,7 +370,7 @@ class AsyncDeletion:
                 return
             self._has_begun = True
             deletes = [Delete(each.key, if_version=each.version) for each in meant]
-            results = await self._client.batch(deletes, timeout=self._timeout)
+            results = await self._client.batch(deletes, timeout=self._timeout, raise_on_error=False)
             errors = {it.key: got for it, got in zip(meant, results, strict=True) if isinstance(got, RingholdError)}
             self._deleted += len(meant) - len(errors)
             if not errors:

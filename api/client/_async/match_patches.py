@@ -106,7 +106,9 @@ class AsyncMatchPatches:
                     patched += 1
                 elif write is not None:
                     refusals.append((left.key, write))
-            results = await self._client.batch([write for _, write in writes], timeout=self._timeout)
+            results = await self._client.batch(
+                [write for _, write in writes], timeout=self._timeout, raise_on_error=False
+            )
             records = []
             for (left, _), result in zip(writes, results, strict=True):
                 if await self._has_patched(result, page_id, left, round_):

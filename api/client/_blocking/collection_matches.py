@@ -367,7 +367,7 @@ class Deletion:
                 return
             self._has_begun = True
             deletes = [Delete(each.key, if_version=each.version) for each in meant]
-            results = self._client.batch(deletes, timeout=self._timeout)
+            results = self._client.batch(deletes, timeout=self._timeout, raise_on_error=False)
             errors = {it.key: got for it, got in zip(meant, results, strict=True) if isinstance(got, RingholdError)}
             self._deleted += len(meant) - len(errors)
             if not errors:

@@ -107,7 +107,7 @@ class MatchPatches:
                     patched += 1
                 elif write is not None:
                     refusals.append((left.key, write))
-            results = self._client.batch([write for _, write in writes], timeout=self._timeout)
+            results = self._client.batch([write for _, write in writes], timeout=self._timeout, raise_on_error=False)
             records = []
             for (left, _), result in zip(writes, results, strict=True):
                 if self._has_patched(result, page_id, left, round_):

@@ -68,7 +68,9 @@ class PageMigration:
         for move in [each for each in writes if isinstance(each, ShardMove)]:
             changed += self._move(move)
         for batch in batches_of([each for each in writes if isinstance(each, Set)]):
-            for write, result in zip(batch, self._client.batch(batch, timeout=self._timeout), strict=True):
+            for write, result in zip(
+                batch, self._client.batch(batch, timeout=self._timeout, raise_on_error=False), strict=True
+            ):
                 key = to_bytes("key", write.key)
                 if isinstance(result, ConditionNotMet):
                     changed.append(key)

@@ -17,7 +17,6 @@ from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.check_history import CheckHistory
 from .._core.client_core import ClientCore, find_tracer
-from .._core.collection_prefixes import CollectionPrefixes
 from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
 from .._core.outside_calls import note_batch, note_batch_results
@@ -72,7 +71,7 @@ class Sender:
         self.lease: DirectoryLease | None = None
         self.on_call: Callable[[Sequence[str]], None] | None = None  # a hook for pytest
         self.check_history = CheckHistory()
-        self.collection_prefixes = CollectionPrefixes()
+        self.has_collections = False
         self._is_closed = False
         self._is_suspended = False
         self._target: RedirectTarget | None = None  # the test cluster, in a sender from `redirected`
@@ -207,7 +206,7 @@ class Sender:
         message = self.runnable(error.message)
         if error.reason == Reason.NO_ENDPOINT and self.lease is None and not self.core.routing.cluster_id:
             return with_endpoint_advice(message)
-        if error.reason == Reason.RECORD_NOT_INDEXABLE and self.collection_prefixes.has_any:
+        if error.reason == Reason.RECORD_NOT_INDEXABLE and self.has_collections:
             from .._core.zone_advice import with_model_remedy  # loaded on demand, for a fast start
 
             return with_model_remedy(message)

@@ -8,10 +8,10 @@ from decimal import Decimal
 from typing import Any
 
 from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import NoDefault, Text, to_bytes
+from ..._internal.arguments import NoDefault, Text, check_bool, to_bytes
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.wording import worded
-from ...errors import format_key
+from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
 
 DEPTH_MAX = 8
@@ -60,6 +60,29 @@ def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> 
             yield (*parents, name)
         elif isinstance(member, dict) and len(parents) < DEPTH_MAX:
             yield from dotted_names(member, (*parents, str(name)))
+
+
+def view_prefix(prefix: Text, require_separator: bool) -> bytes:
+    """Returns the prefix of a view or a collection, which owns every key that starts with it."""
+    text = to_bytes("prefix", prefix)
+    if check_bool("require_separator", require_separator) and ends_in_word(text):
+        raise InvalidRequest(
+            Reason.ARGUMENT_INVALID,
+            f"the prefix {format_key(text)} would also cover the records of {format_key(text + b'2')}: end it with a "
+            f"separator, as in {format_key(text + b'/')}. If records are already stored without one, pass "
+            "require_separator=False",
+        )
+    return text
+
+
+def ends_in_word(prefix: bytes) -> bool:
+    """Whether the last character is a letter, a digit, or a mark such as an accent that belongs to a letter."""
+    last = prefix[-4:].decode(errors="replace")[-1:]
+    if last.isascii():
+        return last.isalnum()
+    from unicodedata import category  # most applications start faster without it
+
+    return category(last)[0] in "LNM"
 
 
 def check_prefix(prefix: Text | None) -> None:

@@ -52,7 +52,7 @@ class SetMany:
             f"{len(errors):,} of {len(results):,} writes failed ({', '.join(named)}{others}), the first with: {first}"
         )
         failure = BatchFailed(Reason.BATCH_FAILED, message)
-        failure.results = results
+        failure.results, failure.errors = results, errors
         failure.errors_by_key = {self._given_keys[position]: error for position, error in errors.items()}
         raise failure from first
 

@@ -28,7 +28,9 @@ async def outlast_deduplication():
 async def test_an_invalid_key_fails_only_its_own_write():
     async with client_of(key_bytes_max=16) as client:
         await outlast_deduplication()
-        invalid, valid = await client.batch([Set("{tag}" + "x" * 16, "1"), Set("{tag}valid", "2")])
+        invalid, valid = await client.batch(
+            [Set("{tag}" + "x" * 16, "1"), Set("{tag}valid", "2")], raise_on_error=False
+        )
         assert isinstance(invalid, InvalidRequest)
         assert valid == (await client.get("{tag}valid")).version
 

@@ -23,7 +23,7 @@ OPERATIONS = [*WRITES[:97], *READS, WRITES[97]]
 
 async def send(client, operations):
     """The version or the reason of failure of each write."""
-    results = await client.batch(operations, request_id=b"id")
+    results = await client.batch(operations, request_id=b"id", raise_on_error=False)
     written = [result for each, result in zip(operations, results, strict=True) if isinstance(each, Patch)]
     return [getattr(each, "reason", each) for each in written]
 

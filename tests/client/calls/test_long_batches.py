@@ -54,7 +54,7 @@ async def test_a_cut_batch_is_not_repeated_whole_after_the_limits_were_raised(mo
         with monkeypatch.context() as earlier:
             earlier.setattr(LongBatch, "_may_fit", lambda *_: False)
             await client.batch(operations, request_id=b"id")
-        results = await client.batch(operations, request_id=b"id")
+        results = await client.batch(operations, request_id=b"id", raise_on_error=False)
         assert {each.reason for each in results[1_000:]} == {"REQUEST_ID_REUSED"}
         assert (await client.batch(operations, request_id=b"another"))[-1] == 2 * 97
         assert (await client.get("n")).ttl_s
@@ -68,10 +68,10 @@ async def test_a_changed_list_under_the_same_id_repeats_no_write():
         reads = [Get("n")] * 1_000
         await client.batch([*writes, *reads], request_id=b"id")
         for before in ([], [Increment("{n}own", request_id=b"own")]):
-            results = await client.batch([*before, *writes], request_id=b"id")
+            results = await client.batch([*before, *writes], request_id=b"id", raise_on_error=False)
             assert {each.reason for each in results[-98:]} == {"REQUEST_ID_REUSED"}
         with pytest.raises(RingholdError, match="used for another batch"):
-            await client.batch([writes[0], *reads, *writes[1:]], request_id=b"id")
+            await client.batch([writes[0], *reads, *writes[1:]], request_id=b"id", raise_on_error=False)
         assert await client.increment("{n}97") == 2
 
 
@@ -80,7 +80,9 @@ async def test_a_write_with_its_own_id_keeps_its_outcome_if_the_id_of_the_batch_
     async with client_of() as client:
         own = Increment("{n}own", request_id=b"id/own")
         assert await client.batch([Increment("{n}"), own], request_id=b"id") == [1, 1]
-        results = await client.batch([Increment("{n}"), own, *[Increment("{n}")] * 96], request_id=b"id")
+        results = await client.batch(
+            [Increment("{n}"), own, *[Increment("{n}")] * 96], request_id=b"id", raise_on_error=False
+        )
         assert results.pop(1) == 1
         assert {each.reason for each in results} == {"REQUEST_ID_REUSED"}
 
@@ -94,9 +96,9 @@ async def test_a_long_batch_of_deletes_with_an_id_works_on_a_full_disk(monkeypat
         with pytest.raises(RingholdError, match="disk is full"):
             await client.set("new", "1")
         operations = [Delete("kept", if_version=12_345), *[Get("kept")] * 999, Delete("gone")]
-        await client.batch(operations, request_id=b"id")
+        await client.batch(operations, request_id=b"id", raise_on_error=False)
         assert [each is not None for each in await client.get_many(["kept", "gone"])] == [True, False]
-        (refused,) = await client.batch(operations[-1:], request_id=b"id")
+        (refused,) = await client.batch(operations[-1:], request_id=b"id", raise_on_error=False)
         assert refused.reason == "REQUEST_ID_REUSED"
 
 
@@ -126,7 +128,7 @@ async def test_an_invalid_key_fails_only_its_operation_in_a_batch_that_stays_who
     async with client_of(batch_operations_max=2_000) as client:
         operations = [Increment("k" * 10_000), *[Get("n")] * 999, Increment("n")]
         for _ in range(2):
-            refused, *_, number = await client.batch(operations, request_id=b"id")
+            refused, *_, number = await client.batch(operations, request_id=b"id", raise_on_error=False)
             assert (refused.reason, number) == ("KEY_TOO_LARGE", 1)
 
 

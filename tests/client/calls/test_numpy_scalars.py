@@ -57,7 +57,7 @@ async def collection_results(client, two, half, yes, day, hour):
     for model in dataclass(type("Plain", (Trip,), {})), create_model("Validated", **Trip.__annotations__):
         name = model.__name__
         model.__indexes__ = (Index(name, "km", "hours"),)
-        trips = client.collection(model, prefix=name, key_type=int, shard_key="km")
+        trips = client.collection(model, prefix=f"{name}/", key_type=int, shard_key="km")
         await trips.ensure_indexes()
         shard = trips.shard(two)
         await shard.set(two, model(km=two, hours=half, paid=yes, day=date.min, stops=[two]), ttl=hour)

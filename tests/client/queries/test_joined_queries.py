@@ -116,7 +116,7 @@ async def test_a_collection_joins_strings_integers_and_uuids(coalesce):
         "customer": [UUID(int=0xABC + each) for each in range(4)],
     }
     async with shop(coalesce=coalesce, ask_leaders=coalesce) as (cluster, client):
-        orders = client.collection(Order, prefix="o")
+        orders = client.collection(Order, prefix="o", require_separator=False)
         await orders.ensure_indexes()
         for at, (city, number, customer) in enumerate(zip(*values.values(), strict=True)):
             await orders.set(f"{at}", Order(city=city, number=number, customer=customer))

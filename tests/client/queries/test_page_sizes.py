@@ -31,7 +31,7 @@ def sizes(monkeypatch):
 
 
 async def fill(client, value=b"{}"):
-    await client.batch([Set(key, value, {"all": 1}) for key in KEYS], raise_on_error=True)
+    await client.batch([Set(key, value, {"all": 1}) for key in KEYS])
 
 
 async def sizes_of(client, sizes, page_size=DEFAULT, **options):

@@ -158,7 +158,7 @@ async def store_records(client):
         record = {"town": f"t{number % 3}", "age": number * 4 % RECORDS, "size": size, "mail": f"m{number}"}
         writes += [Set(f"{keys}{number}", json.dumps(record)) for keys in ("(a)", "{a}")]
         writes.append(Set(f"{{b}}other{number}", json.dumps(record | {"mail": f"other{number}"})))
-    await client.batch(writes, raise_on_error=True)
+    await client.batch(writes)
     await pass_time(1)  # until the followers, which serve stale reads, have applied the writes
 
 

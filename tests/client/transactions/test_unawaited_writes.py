@@ -31,7 +31,7 @@ async def stored(view):
     [
         ("patch", lambda txn, _: txn.patch("item", {"stock": 0})),
         ("increment", lambda txn, _: txn.increment("sold")),
-        ("increment", lambda txn, view: txn.of(view.namespace("so")).increment("ld")),
+        ("increment", lambda txn, view: txn.of(view.namespace("")).increment("sold")),
     ],
 )
 @virtual_time

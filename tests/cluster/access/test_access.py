@@ -142,7 +142,7 @@ def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequen
         admin.admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))))
         token = admin.admin.create_user("reader", roles=["a"])
     with client_over(front, nodes[1], token=token) as client:
-        allowed, other, write = client.batch([Get("a/1"), Get("b/1"), Set("a/1", "y")])
+        allowed, other, write = client.batch([Get("a/1"), Get("b/1"), Set("a/1", "y")], raise_on_error=False)
         assert not isinstance(allowed, Exception)
         assert isinstance(other, AccessDenied)
         assert isinstance(write, AccessDenied)

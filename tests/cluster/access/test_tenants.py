@@ -51,7 +51,7 @@ CALLS = {
     "delete": lambda client, key, **named: client.delete(key, **named),
     "increment": lambda client, key, **named: client.increment(key, **named),
     "touch": lambda client, key, **named: client.touch(key, ttl=1000, **named),
-    "batch": lambda client, key, **named: client.batch([Increment(key, **named)]),
+    "batch": lambda client, key, **named: client.batch([Increment(key, **named)], raise_on_error=False),
     "transaction": lambda client, key, **named: client.transact().then(Increment(key)).commit(**named),
 }
 

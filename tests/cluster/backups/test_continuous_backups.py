@@ -116,7 +116,7 @@ def test_a_standby_follows_and_is_promoted(pair):
     ):
         with pytest.raises(ReadOnly):
             write()
-    assert all(isinstance(each, ReadOnly) for each in target.batch([Set("k", "v")] * 200))
+    assert all(isinstance(each, ReadOnly) for each in target.batch([Set("k", "v")] * 200, raise_on_error=False))
     assert None not in target.get_many([f"part/{number}" for number in range(8)], atomic=True)
     status = target.admin.status()
     assert (status.health, status.continuous_backup.standby_point_ms) == ("HEALTHY", point.created_ms)

@@ -346,7 +346,10 @@ def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
     node.start()
     node.wait_until_ready()
     with Client(node.grpc, timeout=60) as pair.target:
-        assert all(isinstance(each, ReadOnly) for each in pair.target.batch([Set(str(key), "") for key in range(60)]))
+        assert all(
+            isinstance(each, ReadOnly)
+            for each in pair.target.batch([Set(str(key), "") for key in range(60)], raise_on_error=False)
+        )
         assert "STANDBY_INCOMPLETE" in [each.reason for each in pair.target.admin.status().problems]
         with pytest.raises(Conflict, match="a partly applied restore point"):
             export_file(pair.target, BytesIO(), consistent=True)

@@ -79,7 +79,9 @@ def test_records_expire(shared_three: Sequence[NodeProcess]) -> None:
     """With their index entries. TTLs work in batches, too, and the command line shows them."""
     with Client([node.grpc for node in shared_three]) as client:
         sets = [Set(key, "v", {"kind": "ttl"}, ttl=0.05) for key in ("short", "long")]
-        _, version, touched, missing = client.batch([*sets, Touch("long", 3_600), Touch("missing", 1)])
+        _, version, touched, missing = client.batch(
+            [*sets, Touch("long", 3_600), Touch("missing", 1)], raise_on_error=False
+        )
         assert touched == version
         assert isinstance(missing, KeyNotFound)
         wait_until(lambda: not client.exists("short"), "the record has expired")
@@ -169,7 +171,7 @@ def test_a_view_has_batches_transactions_and_counts(shared_three: Sequence[NodeP
         client.batch([Set("outside", "", {"shop": 1}), Set("{shop}/garbage", b"{")])
         view.batch([Set("a", {"n": 1}, {"shop": 1}, ttl=3_600), Set("b", [2], {"shop": 1}), Increment("n", ttl=3_600)])
         view.batch([Set("a", {"n": 2}, {"shop": 1}, keep_ttl=True), Delete("b")])
-        a, b, garbage, n = view.batch([Get("a"), Get("b"), Get("garbage"), Get("n")])
+        a, b, garbage, n = view.batch([Get("a"), Get("b"), Get("garbage"), Get("n")], raise_on_error=False)
         assert (a.key, a.value, n.value, type(b), type(garbage)) == (b"a", {"n": 2}, 1, KeyNotFound, InvalidRequest)
         assert None not in (a.ttl_s, n.ttl_s)
         assert (view.count_matches("shop", 1), client.with_codec("json").count_matches("shop", 1)) == (1, 2)

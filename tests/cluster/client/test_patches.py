@@ -26,7 +26,7 @@ def test_a_view_patches_and_indexes_and_watchers_follow(shared_one):
             view.patch("1", {"day": "soon"})
         queries = (("patched_day", "2026-01-01"), ("patched_day", "2026-01-02"), ("patched_tag", "x"))
         assert [view.count_matches(*each) for each in queries] == [0, 1, 1]
-        version, missing = view.batch([Patch("1", add={"n": Decimal("0.7")}), Patch("2", {})])
+        version, missing = view.batch([Patch("1", add={"n": Decimal("0.7")}), Patch("2", {})], raise_on_error=False)
         assert (version > record.version, type(missing)) == (True, KeyNotFound)
         assert view.transact().then(Patch("1", '{"day": null}'), Get("1")).commit().results[1].value == {"n": 1}
         assert [view.count_matches(*each) for each in queries] == [0, 0, 1]

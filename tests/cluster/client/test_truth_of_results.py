@@ -23,7 +23,7 @@ CALLS = [
     lambda client, team: client.find("truth.team", team),
     lambda client, team: client.query({"team": team}, prefix=PREFIX),
     lambda client, team: client.namespace(PREFIX).scan(prefix=team),
-    lambda client, team: client.namespace(PREFIX + team).find("truth.team", page_size=1),
+    lambda client, team: client.namespace(f"{PREFIX}{team}/").find("truth.team", page_size=1),
     lambda client, team: client.namespace(PREFIX).query({"team": team}),
     lambda client, team: client.collection(Member, prefix=PREFIX).scan(prefix=team),
     lambda client, team: client.collection(Member, prefix=PREFIX).find("truth.team", team),

@@ -26,7 +26,7 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def client(endpoint: str) -> Iterator[Client]:
     with Client(endpoint, timeout=60) as client:
         client.delete_range(prefix="")
-        client.batch(RECORDS, raise_on_error=True)
+        client.batch(RECORDS)
         yield client
 
 

@@ -72,7 +72,10 @@ async def test_every_front_refuses_a_write_beyond_the_quota(shared_one, run, cli
     assert (refused.code, "'q/' has used up its quota of 1000 bytes" in refused.err) == (1, True)
     status, problem = rest(shared_one, "PUT", "/v1/kv/q/2", b"v")
     assert (status, problem["reason"]) == (507, "QUOTA_EXCEEDED")
-    assert [type(each) for each in client.batch([Set("q/2", "v"), Set("free", "v")])] == [QuotaExceeded, int]
+    assert [type(each) for each in client.batch([Set("q/2", "v"), Set("free", "v")], raise_on_error=False)] == [
+        QuotaExceeded,
+        int,
+    ]
     with pytest.raises(QuotaExceeded):
         client.transaction(lambda scope: scope.set("q/2", scope.get("q/1").value))
     async with AsyncClient(shared_one.grpc) as other:

@@ -76,7 +76,7 @@ def test_another_program_fills_the_device_to_the_last_byte(tmp_path: Path, engin
                 return reason_of(lambda: compare(60 * KIB)) == "DISK_FULL"
 
             wait_until(refuses_comparisons, "comparisons find no room")
-            hasty.batch([Delete(os.urandom(4 * KIB)) for _ in range(700)])
+            hasty.batch([Delete(os.urandom(4 * KIB)) for _ in range(700)], raise_on_error=False)
             assert node.is_running, node.output
 
             assert client.get("record/0").value == RECORDS["record/0"]

@@ -18,7 +18,7 @@ KEYS = [f"key-{number}" for number in range(40)]
 
 
 def write_all(client: Client, value: str) -> None:
-    results = client.batch([Set(key, value) for key in KEYS])
+    results = client.batch([Set(key, value) for key in KEYS], raise_on_error=False)
     assert all(isinstance(result, int) for result in results), results
 
 

@@ -191,7 +191,7 @@ def test_a_large_cluster_loses_a_host_and_gains_one(tmp_path: Path) -> None:
     with ending_with_logs(hosts), running_nodes(founders), Client(endpoints, timeout=PATIENCE * DEADLINE_S) as client:
         print(f"{HOSTS} hosts with {PARTITIONS} partitions are ready: {time.monotonic() - began:.1f} s")
         for batch in batches_of(PRELOADED_RECORDS):
-            outcomes = client.batch(batch)
+            outcomes = client.batch(batch, raise_on_error=False)
             assert all(isinstance(each, int) for each in outcomes), outcomes
         with (
             IndexReader(endpoints[:2]) as reader,

@@ -162,7 +162,7 @@ def test_a_batch_sends_nothing_that_bypasses_the_model(tools):
         with pytest.raises(error):
             tools.batch([Set("d", Tool("drill")), wrong])
     assert tools.count() == 3
-    duplicate, record, _ = tools.batch(iter([Set("d", Tool("axe")), Get("a"), Delete("b")]))
+    duplicate, record, _ = tools.batch(iter([Set("d", Tool("axe")), Get("a"), Delete("b")]), raise_on_error=False)
     assert (type(duplicate), record, tools.count()) == (DuplicateValue, tools.get("a"), 2)
 
 

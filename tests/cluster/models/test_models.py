@@ -125,7 +125,7 @@ def client(shared_one):
 @pytest.fixture(params=HOMES)
 def orders(request, client):
     name = request.param.__name__
-    collection = client.namespace(name).collection(request.param, prefix="/", index_prefix=name)
+    collection = client.namespace(f"{name}/").collection(request.param, index_prefix=name)
     collection.ensure_indexes()
     client.delete_range(prefix=collection.prefix)
     collection.set("1", sample(request.param))

@@ -327,7 +327,7 @@ def test_a_record_that_the_client_has_changed_is_an_error(client, orders):
     for read in (lambda: orders.get("{ann}/2"), lambda: list(orders.find("customer", AnyOf("bob", "cy")))):
         with pytest.raises(ModelMismatch, match=r"belongs at 'orders/\{bob\}/2'"):
             read()
-    assert isinstance(orders.batch([Get("{ann}/2")])[0], InvalidRequest)
+    assert isinstance(orders.batch([Get("{ann}/2")], raise_on_error=False)[0], InvalidRequest)
     with pytest.warns(UserWarning, match="queries miss 1 of 3 records"):
         orders_of(client).ensure_indexes()
 

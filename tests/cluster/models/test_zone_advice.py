@@ -46,7 +46,7 @@ def test_a_model_is_told_to_give_its_index_a_zone(client):
     order = orders.model(NAIVE)
     for call in (
         lambda: orders.set(1, order),
-        lambda: orders.batch([Set(1, order)], raise_on_error=True),
+        lambda: orders.batch([Set(1, order)]),
         lambda: orders.patch(1, {"created": NAIVE}, upsert=True),
         lambda: orders.transaction(lambda txn: txn.set(1, order)),
         lambda: list(orders.find("model", NAIVE.isoformat())),

@@ -52,7 +52,9 @@ def test_every_kind_of_write_maintains_an_index(shared_three):
         assert changes == [(b"{w}1", b'{"a": "x"}'), (b"{w}1", b'{"a": "y"}')]
         with pytest.raises(InvalidRequest, match="'writes', field 'a'"):
             client.transact().then(Set("{w}3", '{"a": "y"}'), Set("{w}4", '{"a": {}}')).commit()
-        good, bad = client.batch([Set("{w}5", '{"a": "y"}', {"other": "o"}), Set("{w}6", '{"a": {}}')])
+        good, bad = client.batch(
+            [Set("{w}5", '{"a": "y"}', {"other": "o"}), Set("{w}6", '{"a": {}}')], raise_on_error=False
+        )
         assert (good > 0, bad.reason) == (True, "RECORD_NOT_INDEXABLE")
         client.touch("{w}2", 900)
         client.set("{w}2", '{"a": ["y", "z"]}', keep_ttl=True)

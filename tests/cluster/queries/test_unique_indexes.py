@@ -59,7 +59,7 @@ def test_what_counts_as_a_duplicate(client):
     ]
     for number, (first, second, is_duplicate) in enumerate(cases):
         client.set(f"u/{number}", json.dumps(first))
-        (result,) = client.batch([Set(f"u/{number}/second", json.dumps(second))])
+        (result,) = client.batch([Set(f"u/{number}/second", json.dumps(second))], raise_on_error=False)
         assert isinstance(result, DuplicateValue) is is_duplicate, second
 
 

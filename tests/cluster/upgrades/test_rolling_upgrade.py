@@ -94,7 +94,7 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
         ):
             with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
                 call()
-        assert [each.reason for each in client.batch(operations)] == ["FEATURE_NOT_ENABLED"] * 3
+        assert [each.reason for each in client.batch(operations, raise_on_error=False)] == ["FEATURE_NOT_ENABLED"] * 3
         assert [(each.key, each.version) for each in client.scan()] == [(b"k", version)]
 
 

@@ -65,7 +65,9 @@ def use_the_features_together(client, name):
     client.create_index(f"{name}-email", prefix=f"{name}/", fields=["email"], unique=True)
     client.create_index(f"{name}-tags", prefix=f"{name}/", fields=["tags"])
 
-    refused, *others = client.batch([Set(keys[0], json.dumps({"email": keys[1]})), Patch(keys[2], {"n": 1})])
+    refused, *others = client.batch(
+        [Set(keys[0], json.dumps({"email": keys[1]})), Patch(keys[2], {"n": 1})], raise_on_error=False
+    )
     assert isinstance(refused, DuplicateValue)
     assert all(isinstance(each, int) for each in others), others
     swap = [Patch(keys[3], {"email": keys[4]}), Patch(keys[4], {"email": keys[3]}), Increment(f"{name}-swaps")]
@@ -217,7 +219,7 @@ def test_an_old_node_refuses_edits_and_changes_nothing(tmp_path):
         ):
             with pytest.raises(Unsupported, match="upgrade"):
                 call()
-        assert isinstance(client.batch([Patch("w/1", {"other": 1}, **edits)])[0], Unsupported)
+        assert isinstance(client.batch([Patch("w/1", {"other": 1}, **edits)], raise_on_error=False)[0], Unsupported)
         assert client.get("w/1").version == version
         wallets.patch("1", **edits)
         assert wallets.get("1").value == wallet(Decimal("1.10"), ["a"])

@@ -180,12 +180,24 @@ def test_another_serializer(ringhold_client):
 
 @pytest.mark.parametrize(
     ("location", "options", "problem"),
-    [("a:1", {"db": 5}, "not db"), ("redis://a:1", {}, "redis"), ("a:1", {"timeout": "5"}, "seconds")],
+    [
+        ("a:1", {"db": 5}, "not db"),
+        ("redis://a:1", {}, "redis"),
+        ("a:1", {"timeout": "5"}, "seconds"),
+        ("a:1", {"prefix": "site1"}, "require_separator"),
+    ],
 )
 def test_wrong_settings(location, options, problem):
     """They are reported before anything is sent."""
     with pytest.raises(ImproperlyConfigured, match=problem):
         RingholdCache(location, {"OPTIONS": options})
+
+
+def test_entries_under_a_prefix_without_a_separator_stay_readable():
+    options = {"prefix": "site1", "require_separator": False}
+    cache = RingholdCache(os.environ["RINGHOLD_ENDPOINTS"], {"OPTIONS": options})
+    cache.client.set("site1cache/:1:visits", "7")
+    assert cache.get("visits") == 7
 
 
 def test_sessions_need_a_cache_in_ringhold():

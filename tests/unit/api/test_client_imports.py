@@ -61,7 +61,7 @@ with socket.socket() as refusing, ringhold.Client("127.0.0.1:1") as client:
 def test_a_dataclass_needs_no_pydantic() -> None:
     """Only a program that has a pydantic model loads it."""
     model = "dataclasses.make_dataclass('A', [('a', int)])"
-    program = f"import dataclasses, ringhold; a = ringhold.Client('localhost:1').collection({model}, prefix='a')"
+    program = f"import dataclasses, ringhold; a = ringhold.Client('localhost:1').collection({model}, prefix='a/')"
     assert "pydantic" not in loaded_by(f"{program}; a.codec.encode(a.model(1))")
 
 

@@ -672,7 +672,9 @@ async def test_an_invalid_scan_is_refused(client: Any, scan: Any) -> None:
 async def test_a_batch_returns_a_result_for_each_operation(client: Any, cluster: FakeCluster) -> None:
     """Records, versions and errors, in the order of the operations."""
     await client.set("old", "v")
-    results = await client.batch([Set("new", "1", {"n": "1"}), Get("old"), Get("none"), Delete("old"), Set("", "x")])
+    results = await client.batch(
+        [Set("new", "1", {"n": "1"}), Get("old"), Get("none"), Delete("old"), Set("", "x")], raise_on_error=False
+    )
     assert results[0] > 0
     assert isinstance(results[2], KeyNotFound)
     assert results[3] > 0
@@ -685,7 +687,7 @@ async def test_a_batch_without_an_answer_is_applied_once(client: Any, cluster: F
     """All commands are retried with the same ids and anchors."""
     cluster.faults.append(Fault("Batch", times=2, applied=True))
     operations = [Set(f"k{number}", "v") for number in range(30)]
-    results = await client.batch(operations)
+    results = await client.batch(operations, raise_on_error=False)
     assert all(isinstance(result, int) for result in results)
     assert cluster.store.applied == 30
     assert len(cluster.calls_of("Batch")) == 3
@@ -712,7 +714,7 @@ async def test_a_failing_leader_does_not_affect_the_rest_of_a_batch(client: Any,
     keys = [b"k%d" % number for number in range(60)]
     failing = cluster.leader_of(keys[0])
     cluster.faults = [Fault("Batch", failing.address, error=error_for("BATCH_TOO_LARGE", "too large"))]
-    results = await client.batch([Set(key, "1") for key in keys])
+    results = await client.batch([Set(key, "1") for key in keys], raise_on_error=False)
     for key, result in zip(keys, results, strict=True):
         assert isinstance(result, InvalidRequest if cluster.leader_of(key) is failing else int)
     mark = len(cluster.calls_of("Batch"))
@@ -725,7 +727,7 @@ async def test_only_the_operations_of_refusing_partitions_are_retried(client: An
     """The caller gets a result for each operation."""
     refusing = partition_of(b"k0", cluster.store.partitions)
     cluster.partition_errors[refusing] = error_for("NO_QUORUM", "no quorum")
-    results = await client.batch([Set(f"k{number}", "v") for number in range(30)])
+    results = await client.batch([Set(f"k{number}", "v") for number in range(30)], raise_on_error=False)
     assert all(isinstance(result, int) for result in results)
     assert cluster.store.applied == 30
     again = [op.set.key for op in cluster.calls_of("Batch")[1].request.operations]
@@ -838,7 +840,8 @@ async def test_each_refused_operation_of_a_batch_has_its_own_error(client: Any) 
             Increment("{x}2", 40),
             Delete("{x}2", if_version=2),
             Set("{x}1", "", if_version=1),
-        ]
+        ],
+        raise_on_error=False,
     )
     assert [getattr(each, "current_version", each) for each in results] == [1, 42, 3, 4]
     assert isinstance(results[2], ConditionNotMet)

@@ -1,0 +1,51 @@
+"""A view, mapping or collection refuses a prefix that would cover the records of its neighbours."""
+
+from dataclasses import dataclass
+
+import pytest
+from model.cluster import client_of
+from support.virtual_time import virtual_time
+
+from ringhold import Client, InvalidRequest
+
+UNUSED_ENDPOINT = "127.0.0.1:1"
+"""Opening a view sends no request."""
+
+
+@dataclass
+class Order:
+    customer: str
+
+
+OPENERS = {
+    "view": lambda client, prefix, **options: client.namespace(prefix, **options),
+    "nested view": lambda client, prefix, **options: client.namespace("a/").namespace(prefix, **options),
+    "mapping": lambda client, prefix, **options: client.mapping(prefix, **options).view,
+    "collection": lambda client, prefix, **options: client.collection(Order, prefix=prefix, **options),
+    "nested collection": lambda client, prefix, **options: client.namespace("a/").collection(
+        Order, prefix=prefix, **options
+    ),
+}
+
+
+@pytest.mark.parametrize("opened", OPENERS.values(), ids=OPENERS)
+def test_a_prefix_ends_in_a_separator_unless_the_caller_says_otherwise(opened):
+    with Client(UNUSED_ENDPOINT) as client:
+        for prefix in "tenant1", "a/order", "café", "cafe\N{COMBINING ACUTE ACCENT}", "東京":
+            with pytest.raises(InvalidRequest, match=r"end it with a separator.*require_separator=False"):
+                opened(client, prefix)
+            assert opened(client, prefix, require_separator=False).prefix.endswith(prefix.encode())
+        for prefix in b"", b"order/", b"order:", b"order_", b"{ann}", b"a.", b"a\0", b"\x01\xff", "a→".encode():
+            assert opened(client, prefix).prefix.endswith(prefix)
+
+
+@virtual_time
+async def test_records_under_a_prefix_without_a_separator_stay_usable():
+    """The option is given once, and holds for the view's codecs, collections and transactions."""
+    async with client_of(1) as client:
+        await client.set("order7", '{"customer": "ann"}')
+        view = client.namespace("order", require_separator=False).with_codec("json")
+        orders = view.collection(Order)
+        await orders.transaction(lambda txn: txn.patch("7", {"customer": "bob"}))
+        assert [(each.key, each.value) async for each in view.scan()] == [(b"7", {"customer": "bob"})]
+        assert await orders.delete_range(prefix="") == 1
