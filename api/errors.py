@@ -187,7 +187,7 @@ class Reason(StrEnum):
     NO_ENDPOINT = "NO_ENDPOINT"
     """The client could not connect, and the request was never sent; retry, and check the addresses and TLS."""
     NOT_LOCAL = "NOT_LOCAL"
-    """The cluster has no user yet, and the caller is remote; create the first user on the machine of a node."""
+    """The cluster has no users, and the node does not trust the caller; create the first user as the node's owner."""
     TIMED_OUT = "TIMED_OUT"
     """There was no response before the deadline, and nothing was applied; retry."""
     IN_DOUBT = "IN_DOUBT"

@@ -49,6 +49,7 @@ from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
+from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS, QUERIES
@@ -237,6 +238,7 @@ class NodeServer:
             rules=lambda: rules,
             are_rules_current=lambda: True,
             authentication=Authentication(cluster=""),
+            trust=Trust(level="everyone"),
             audit=lambda _event, /, **_figures: None,
             clock=clock,
         )

@@ -33,6 +33,7 @@ from ..server.listeners import bind
 from ..shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
 from ..storage.checksums import Damaged
 from .connection_renewal import renew_connections
+from .earlier_openness import check_no_client_is_cut_off
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
 from .owner_token import check_is_only_node
@@ -169,8 +170,7 @@ async def run_once(
         folder.publish_http_address("https" if tls else "http", *parse_address(config.http))
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
-        if config.owner_token_file:
-            check_is_only_node(opened)
+        check_access_settings(config, opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=warn, clock=BootClock())
@@ -209,6 +209,13 @@ async def run_once(
         finally:
             await drain(node, servers, config.drain_timeout_s)
     return result
+
+
+def check_access_settings(config: NodeConfig, opened: OpenedDirectory) -> None:
+    """Raises StartupError if the settings for access don't fit the directory."""
+    if config.owner_token_file:
+        check_is_only_node(opened)
+    check_no_client_is_cut_off(config, opened)
 
 
 async def secure_node_id(node: RunningNode, opened: OpenedDirectory) -> None:

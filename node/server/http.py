@@ -144,7 +144,6 @@ def health_check(state: str, reason_against: Callable[[], str]) -> Endpoint:
 def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
     async def scrape(request: web.Request) -> web.Response:
         caller = http_caller(request, [(name.lower(), value) for name, value in request.headers.items()])
-        caller.address = lambda: request.remote or ""
         try:
             access.identify(METRICS, caller)
             access.authorize(METRICS, None, caller)

@@ -24,6 +24,7 @@ from ...api.limits import KIB
 from ...gossip.http import SERVER_KEEPALIVE_S
 from ..memory_budget import MemoryBudget
 from ..peers.raft_websocket import RAFT_PATH
+from .access.unix_users import PeerSocket
 from .admission.unchecked_bytes import UncheckedBytes
 from .direct.server import DirectServer
 from .rest.api import is_rest
@@ -61,6 +62,8 @@ HINTS: Mapping[type, str] = {
 class HttpConnection(web.RequestHandler):
     """aiohttp's protocol with time limits. It answers requests in order, and reads at most 32 of them ahead."""
 
+    peer_socket: PeerSocket
+
     def __init__(self, server: web.Server, unchecked: UncheckedBytes) -> None:
         super().__init__(
             server,
@@ -85,6 +88,7 @@ class HttpConnection(web.RequestHandler):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast("asyncio.Transport", transport)
+        self.peer_socket = PeerSocket(transport)
         self._abort_after(self.opened_at + FIRST_REQUEST_S_MAX - asyncio.get_running_loop().time())
         super().connection_made(transport)
 

@@ -104,7 +104,7 @@ def cluster_of(folder: Path, count: int, arguments: Sequence[str], *, with_tls: 
     network = Network()
     hosts = [network.add_host(f"node-{number + 1}") for number in range(count)]
     seeds = ",".join(f"{host.address}:{HTTP_PORT}" for host in hosts)
-    forming = ["--seeds", seeds, "--bootstrap-expect", str(count), "--insecure"]  # it has no users
+    forming = ["--seeds", seeds, "--bootstrap-expect", str(count), "--insecure", "--trust", "everyone"]
     certificates = create_certificates(folder / "certificates", hosts) if with_tls else None
     nodes = [
         NodeProcess(

@@ -17,6 +17,7 @@ from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
@@ -56,6 +57,7 @@ def dispatcher_of(handlers: Mapping[Method, Any], **given: Any) -> Dispatcher:
         rules=given.pop("rules", lambda: NO_ACCESS_RULES),
         are_rules_current=given.pop("are_rules_current", lambda: True),
         authentication=Authentication(cluster="c"),
+        trust=Trust(level="everyone"),
         audit=given.pop("audit", lambda *_, **__: None),
         clock=clock,
     )

@@ -16,7 +16,6 @@
 - { name: RINGHOLD_TLS_KEY_FILE, value: /run/secrets/ringhold-tls/$(POD_NAME).key }
 {{- end }}
 {{- if .Values.users.enabled }}
-- { name: RINGHOLD_REQUIRE_USERS, value: "true" }
 - { name: RINGHOLD_FIRST_USERS_DIR, value: /run/secrets/ringhold-users }
 - { name: RINGHOLD_TOKEN_FILE, value: /run/secrets/ringhold-users/admin } # for `kubectl exec`
 {{- else }}

@@ -300,4 +300,4 @@ def check_access(config: NodeConfig) -> Iterator[Finding]:
     """Report settings that leave a node open. That is no warning, because its cluster may have users."""
     if config.is_open_without_users and config.first_users_dir is None:
         message = "while the cluster has no users, anyone who can connect to this node can read and change all data"
-        yield Finding("ok", "access", message, f"{CLOSING_ADVICE} Until then, --require-users refuses other machines.")
+        yield Finding("ok", "access", message, f"{CLOSING_ADVICE} Until then, --trust host refuses other machines.")

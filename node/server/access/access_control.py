@@ -1,7 +1,5 @@
 """Decides whether a request of a client is allowed, and writes the audit log. See docs/operate/security.md."""
 
-import ipaddress
-import socket
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 
@@ -9,8 +7,6 @@ from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
 from ....api._internal.indexes.index_definitions import PREFIX_BYTES_MAX
-from ....api._internal.open_nodes import FIRST_USER_COMMAND
-from ....api._internal.wire.addresses import is_ip, is_loopback
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.limits import KIB
@@ -28,6 +24,7 @@ from .caller import Caller
 from .rate_limits import RateLimits
 from .reserved_names import ReservedNames
 from .rights import AccessPolicy, denial_of
+from .trust import Trust
 
 AUDITED_WHOLE_BYTES_MAX = 4 * KIB
 """The audit log shows a request of up to this size whole. It exceeds the largest definition of an index."""
@@ -38,10 +35,6 @@ AUDITED_ITEMS_MAX = 16
 
 
 Handler: TypeAlias = Callable[..., Awaitable[Any]]
-
-FIRST_USER_ADVICE = f"There, run {FIRST_USER_COMMAND}"
-FIRST_USER_IS_LOCAL = f"the first user must be created on the machine of a node. {FIRST_USER_ADVICE}"
-NO_USERS = f"this cluster has no users yet, so a node serves only its own machine. {FIRST_USER_ADVICE}"
 
 RULES_OUTDATED = (
     "this node can't confirm that its access rules are current: it is cut off from the leader of the system group, "
@@ -55,7 +48,7 @@ class AccessControl:
     `audit` logs administrative requests, and refused ones at a limited rate. It never gets values or tokens.
 
     If `are_rules_current` returns False, a permission may have been revoked. Then only diagnostic methods are
-    served. With `needs_users`, only clients on this machine are served until there is a user.
+    served. Until there is a user, `trust` decides who is served.
     """
 
     def __init__(
@@ -66,14 +59,14 @@ class AccessControl:
         authentication: Authentication,
         audit: EventLog,
         clock: Clock,
-        needs_users: bool = False,
+        trust: Trust,
         feature_level: Callable[[], int] = lambda: FEATURE_LEVEL,
     ) -> None:
         self._feature_level = feature_level
         self._are_rules_current = are_rules_current
         self._rules = rules
         self.rate_limits = RateLimits(rules=rules, clock=clock)
-        self._needs_users = needs_users
+        self._trust = trust
         self._authentication = authentication
         self._audit = audit
         self._clock = clock
@@ -91,19 +84,23 @@ class AccessControl:
                 raise error_for(Reason.RULES_OUTDATED, RULES_OUTDATED)
             rules = self._rules()
             if not rules.users:
-                if self._authentication.owner_token_hash and rules is not caller.rules:
-                    self._authentication.check_owner(caller)
-                caller.permissions, caller.rules = None, rules
-                if method.can_create_users and not is_from_this_machine(caller.address()):
-                    raise error_for(Reason.NOT_LOCAL, FIRST_USER_IS_LOCAL)
-                if self._needs_users and not is_from_this_machine(caller.address()):
-                    raise error_for(Reason.NOT_LOCAL, NO_USERS)
+                if rules is not caller.rules or method.can_create_users:
+                    self._admit_without_users(method, caller)
+                    caller.permissions, caller.rules = None, rules
             elif rules is not caller.rules or (caller.expires_at_ms and self._authentication.has_expired(caller)):
                 self._authentication.identify(caller, rules)
         except (AccessDenied, Unavailable) as error:
             self._mark_if_outdated(error)
             self._log_refusal(method, "", caller, error)
             raise
+
+    def _admit_without_users(self, method: AccessPolicy, caller: Caller) -> None:
+        if self._authentication.owner_token_hash:
+            self._authentication.check_owner(caller)
+        elif method.can_create_users:
+            self._trust.check_may_create_users(caller)
+        else:
+            self._trust.check_served(caller)
 
     def authorize(self, method: AccessPolicy, request: Any, caller: Caller) -> None:
         """Check permissions and rate limits, with no await since `identify`. Raises AccessDenied and RateLimited."""
@@ -247,34 +244,3 @@ def beginning_of(value: Any) -> Any:
     if isinstance(value, int | float):
         return value
     return [beginning_of(each) for each in value[:AUDITED_ITEMS_MAX]]
-
-
-def is_from_this_machine(peer: str) -> bool:
-    """Whether a peer address is one of this machine, which a cluster without users trusts.
-
-    Only the TCP connection counts, never a header. Another machine can't connect from one of this machine's addresses,
-    because the reply to its handshake would never leave this machine.
-
-    >>> [is_from_this_machine(peer) for peer in ("ipv4:127.0.0.1:81", "ipv6:%5B::1%5D:81", "ipv4:0.0.0.0:0", "unix:")]
-    [True, True, False, False]
-    """
-    host = host_of(peer).strip("[]").removeprefix("::ffff:")  # a dual-stack socket adds this to IPv4 addresses
-    return is_loopback(host) or (is_ip(host) and is_own_address(ipaddress.ip_address(host)))
-
-
-def is_own_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bool:
-    """Ask the kernel whether an address is its own, because gRPC does not reveal a connection's local address.
-
-    No packet is sent. An IPv6 link-local address never counts, because it may also exist on another link.
-    """
-    if address.is_unspecified or (address.version == 6 and address.is_link_local):
-        return False
-    family = socket.AF_INET6 if address.version == 6 else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as bound, socket.socket(family, socket.SOCK_DGRAM) as probe:
-            bound.bind((str(address), 0))
-            # With ip_nonlocal_bind, any address can be bound. But only an own one is the source of the route to itself.
-            probe.connect(bound.getsockname())
-            return ipaddress.ip_address(probe.getsockname()[0]) == address
-    except OSError:  # the address can't be bound, or has no route
-        return False

@@ -9,6 +9,9 @@ from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY, number_in
 from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
+PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"})
+"""Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""
+
 
 class Caller(msgspec.Struct):
     """The client of one request or connection. Fields that are costly and rarely needed are functions."""
@@ -23,6 +26,8 @@ class Caller(msgspec.Struct):
     session_id: bytes = b""
     """The console session, if the token came from its cookie."""
     is_grpc: bool = False
+    unix_user: Callable[[], int | None] | None = None
+    """See `PeerSocket.unix_user`. None with grpcio's own server, which does not reveal its connections."""
 
     permissions: Permissions | None = None
     """Set by `AccessControl.identify`. None if the cluster has no users."""
@@ -34,6 +39,10 @@ class Caller(msgspec.Struct):
     def name(self) -> str:
         """The name under which limits are counted: the user, or the client's host if there are no users."""
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
+
+    @property
+    def is_forwarded(self) -> bool:
+        return any(name in PROXY_HEADERS for name, _ in self.headers)
 
     @property
     def release(self) -> str:

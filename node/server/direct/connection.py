@@ -24,6 +24,7 @@ from ...runtime.eager_task import EagerTask
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
 from ..access.caller import Caller, peer_address
+from ..access.unix_users import PeerSocket
 from ..admission.unchecked_bytes import UncheckedBytes
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
@@ -140,7 +141,8 @@ class DirectConnection(asyncio.Protocol):
         self._transport.set_write_buffer_limits(high=1)  # may pause writing at once, if TLS has tickets to send
         certificate, peer = transport.get_extra_info("peercert"), transport.get_extra_info("peername") or ("", 0)
         address, subject = peer_address(peer[0], peer[1]), Subject.find(uris_in(certificate))
-        self._caller = Caller((), lambda: address, lambda: subject, self._transport.is_closing)
+        unix_user = PeerSocket(transport).unix_user
+        self._caller = Caller((), lambda: address, lambda: subject, self._transport.is_closing, unix_user=unix_user)
         if self._service.needs_certificate and not certificate:  # the HTTP port accepts them, for health checks
             self._service.handshake_log.failed(peer[0], "a direct connection needs a client certificate")
             self.abort()
@@ -193,7 +195,8 @@ class DirectConnection(asyncio.Protocol):
             self._post(encode_frame(frames.PONG, number))
         elif kind == frames.HEADERS and len(body) <= self._service.header_bytes_max:
             old = self._caller
-            self._caller = Caller(frames.decode_headers(body), old.address, old.certificate, old.has_gone)
+            headers = frames.decode_headers(body)
+            self._caller = Caller(headers, old.address, old.certificate, old.has_gone, unix_user=old.unix_user)
         else:
             raise InvalidFrame(f"a client sends no frame of kind {kind} with {len(body)} bytes")
 

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
@@ -16,13 +16,16 @@ from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...runtime.reclaiming import drop_tracebacks
 from ...tls.credentials import uris_in
 from ...tls.subject import Subject
-from ..access.caller import Caller, peer_address
+from ..access.caller import PROXY_HEADERS, Caller, peer_address
 from ..admission.lane_change import check_caller_present
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
 from ..methods import KV, Method
 from .models import AnswerModel
 from .problems import malformed
+
+if TYPE_CHECKING:
+    from ..http_connections import HttpConnection
 
 JSON_TYPE: Final = "application/json"
 
@@ -34,11 +37,13 @@ def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) ->
     def address() -> str:
         return peer_address(request.remote or "", int((request.protocol.peername or ("", 0))[1]))
 
+    forwarding = [(name, "") for name in PROXY_HEADERS if name in request.headers]
     return Caller(
-        headers,
+        [*headers, *forwarding] if forwarding else headers,
         address,
         certificate=lambda: Subject.find(uris_in(request.get_extra_info("peercert"))),
         has_gone=lambda: request.transport is None or request.transport.is_closing(),
+        unix_user=cast("HttpConnection", request.protocol).peer_socket.unix_user,
     )
 
 

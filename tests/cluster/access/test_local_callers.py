@@ -15,7 +15,8 @@ from support.skips import skip_without
     [
         pytest.param("nghttp2 10.83.1.1 10.83.1.1", marks=pytest.mark.long),
         pytest.param("nghttp2 [fd83::1] [fd83::1]", marks=pytest.mark.exhaustive),
-        pytest.param("aio 0.0.0.0 10.83.1.1 [fd83::1] 10.83.1.9", marks=pytest.mark.exhaustive),
+        pytest.param("nghttp2 0.0.0.0 10.83.1.1 [fd83::1] 10.83.1.9", marks=pytest.mark.exhaustive),
+        pytest.param("aio 10.83.1.9 10.83.1.9", marks=pytest.mark.exhaustive),
     ],
 )
 def test_the_first_user_is_created_at_a_real_address(server_and_hosts: str, tmp_path: Path) -> None:

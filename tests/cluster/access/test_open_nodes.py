@@ -38,7 +38,7 @@ def test_a_node_with_tls_warns_while_it_has_no_user(tmp_path: Path, monkeypatch,
     """The warning ends with the first user, returns when all users are deleted, and changes no exit code."""
     folder = certificates(tmp_path / "certs", "node-1")
     (local,) = node_processes(tmp_path, 1)
-    arguments = f"""--insecure --cluster {CLUSTER} --partitions 1 --replication-factor 1 --log-format json
+    arguments = f"""--trust everyone --cluster {CLUSTER} --partitions 1 --replication-factor 1 --log-format json
         --advertise-grpc {local.grpc}"""
     node = replace(local, grpc=local.grpc.replace("127.0.0.1", "0.0.0.0"), arguments=arguments.split())
     node.certificates = folder
@@ -66,8 +66,8 @@ def test_a_node_with_tls_warns_while_it_has_no_user(tmp_path: Path, monkeypatch,
 
 @pytest.mark.long
 def test_a_node_on_loopback_is_silent(tmp_path: Path, monkeypatch, capsysbinary) -> None:
-    """It has no users either, and `--insecure` changes nothing for it."""
-    (node,) = node_processes(tmp_path, 1, ["--insecure", "--partitions", "1", "--log-format", "json"])
+    """It has no users either, and `--trust everyone` changes nothing for it."""
+    (node,) = node_processes(tmp_path, 1, ["--trust", "everyone", "--partitions", "1", "--log-format", "json"])
     with running_nodes([node]):
         ringhold = runner_for([node.grpc], monkeypatch, capsysbinary)
         assert places_that_warn(ringhold, PlainBrowser(node.http)) == set()

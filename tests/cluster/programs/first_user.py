@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
 
 def rest_answer(host: str, command_prefix: Sequence[str] = ()) -> str:
-    curl = ["curl", "-sS", "-H", "X-Forwarded-For: 127.0.0.1", f"http://{host}:50052/v1/kv/key"]
+    curl = ["curl", "-sS", f"http://{host}:50052/v1/kv/key"]
     return subprocess.check_output([*command_prefix, *curl], text=True)
 
 
@@ -27,7 +27,7 @@ def main(folder: str, grpc_server: str, listen_host: str, *hosts: str) -> None:
         Path("/proc/sys/net/ipv6/ip_nonlocal_bind").write_text("1")
         ip("address", "add", "fd83::1/64", "dev", "to-other", "nodad")
         ip("-n", other.name, "address", "add", "fd83::2/64", "dev", DEVICE, "nodad")
-    arguments = f"""--insecure --require-users --bootstrap-expect 1 --partitions 1 --grpc-server {grpc_server}
+    arguments = f"""--insecure --bootstrap-expect 1 --partitions 1 --grpc-server {grpc_server}
         --advertise-grpc {hosts[0]}:50051 --advertise-http {hosts[0]}:50052"""
     node = NodeProcess("a", f"{listen_host}:50051", f"{listen_host}:50052", Path(folder, "a"), arguments.split())
     with running_nodes([node]):

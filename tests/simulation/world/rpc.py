@@ -46,6 +46,7 @@ from ringhold.node.server import methods
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
+from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.node.watch.streams import WatchStream
@@ -336,6 +337,7 @@ class ClientService:
             rules=lambda: NO_ACCESS_RULES,
             are_rules_current=lambda: True,
             authentication=Authentication(cluster="c"),
+            trust=Trust(level="everyone"),
             audit=ignore,
             clock=clock,
         )

@@ -115,9 +115,9 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "console": "true",
         "direct": "true",
         "insecure": "true",
-        "require_users": "true",
         "tls_client_auth": "true",
         "trace_keys": "true",
+        "trust": "host",
         "weight": "3",
     }
     tls_files = dict.fromkeys(("tls_cert_file", "tls_key_file", "tls_ca_file"), "file")
@@ -384,30 +384,22 @@ def test_the_former_name_of_bootstrap_expect() -> None:
     assert node_config([*command_line, "--seeds=a:1", "--bootstrap-expect=2"]).bootstrap_expect == 2
 
 
-def test_tls_alone_does_not_admit_other_machines(tmp_path: Path) -> None:
-    """They need a user or a certificate, unless the node is insecure."""
-    tls = {"data_dir": tmp_path, "tls_cert_file": "n.crt", "tls_key_file": "n.key", "tls_ca_file": "ca.crt"}
-    assert NodeConfig.model_validate(tls).needs_users
-    for setting in ("tls_client_auth", "insecure"):
-        assert not NodeConfig.model_validate({**tls, setting: True}).needs_users
-        assert NodeConfig.model_validate({**tls, setting: True, "require_users": True}).needs_users
-
-
 def test_which_settings_leave_a_node_open(tmp_path: Path) -> None:
-    """With or without TLS, one port beyond loopback and `insecure` do, unless another setting asks for credentials."""
+    """One port beyond loopback and `trust=everyone` do, unless another setting asks for credentials."""
     tls = {"tls_cert_file": "n.crt", "tls_key_file": "n.key", "tls_ca_file": "ca.crt"}
 
     def is_open(**settings: object) -> bool:
         return NodeConfig.model_validate({"data_dir": tmp_path, **settings}).is_open_without_users
 
-    assert not is_open(insecure=True)
+    assert not is_open(trust="everyone")
     for remote in ({"grpc": "10.0.0.1:50051"}, {"http": "10.0.0.1:50052"}):
-        assert is_open(**remote, insecure=True)
-        assert is_open(**remote, **tls, insecure=True)
-        assert not is_open(**remote, **tls)
-        assert not is_open(**remote, **tls, insecure=True, tls_client_auth=True)
-        assert not is_open(**remote, insecure=True, require_users=True)
-        assert not is_open(**remote, insecure=True, owner_token_file="token")
+        assert is_open(**remote, insecure=True, trust="everyone")
+        assert is_open(**remote, **tls, trust="everyone")
+        assert not is_open(**remote, insecure=True)
+        assert not is_open(**remote, insecure=True, trust="host")
+        assert not is_open(**remote, **tls, insecure=True)
+        assert not is_open(**remote, **tls, trust="everyone", tls_client_auth=True)
+        assert not is_open(**remote, insecure=True, trust="everyone", owner_token_file="token")
 
 
 def test_the_variables_of_clients_do_not_keep_a_node_from_starting() -> None:

@@ -18,6 +18,7 @@ from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.access.reserved_names import ReservedNames
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
+from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.methods import METHODS, METRICS, Method
 from ringhold.ring.access import AccessRules, Grant, Permissions, Right, Role, Token, User
 
@@ -87,7 +88,6 @@ def access_control(
     rules: AccessRules,
     audit: Callable[..., None] = ignore,
     are_rules_current: bool = True,
-    needs_users: bool = False,
     level: int = 2,
 ) -> AccessControl:
     return AccessControl(
@@ -95,7 +95,7 @@ def access_control(
         are_rules_current=lambda: are_rules_current,
         authentication=Authentication(cluster="c"),
         audit=audit,
-        needs_users=needs_users,
+        trust=Trust(level="everyone"),
         clock=BootClock(),
         feature_level=lambda: level,
     )
@@ -247,37 +247,6 @@ def test_a_token_expires() -> None:
     assert authentication.has_expired(caller)
     with pytest.raises(AccessDenied, match="the token of user shop has expired"):
         authentication.identify(caller, rules)
-
-
-@pytest.mark.parametrize(
-    ("address", "is_allowed"),
-    [("ipv4:127.0.0.1:5000", True), ("ipv6:%5B::ffff:127.0.0.1%5D:5000", True), ("ipv4:203.0.113.9:5000", False)],
-)
-def test_the_first_user_is_created_on_the_machine_of_a_node(address: str, is_allowed: bool) -> None:
-    """Until then everything else is allowed to everybody. A stranger must not become the administrator."""
-    access = access_control(AccessRules())
-    assert authorize(access, "ringhold.v1.KV/Get", kv_pb2.GetRequest(key=b"k"), plain_caller()) is None
-    change = auth_pb2.ChangeAccessRequest()
-    if is_allowed:
-        assert authorize(access, "ringhold.v1.Auth/ChangeAccess", change, plain_caller(address=address)) is None
-    else:
-        with pytest.raises(Unavailable, match="on the machine of a node"):
-            authorize(access, "ringhold.v1.Auth/ChangeAccess", change, plain_caller(address=address))
-
-
-def test_other_machines_wait_for_the_first_user() -> None:
-    """On a node with TLS that asks for no certificates. Otherwise every stranger could read and change everything."""
-    access, request = access_control(AccessRules(), needs_users=True), kv_pb2.GetRequest(key=b"orders/1")
-    assert authorize(access, "ringhold.v1.KV/Get", request, plain_caller(address="ipv4:127.0.0.1:5000")) is None
-    for local in ("127.0.0.1", "::1"):
-        authorize(access, "/metrics", None, plain_caller(address=local))
-    with pytest.raises(Unavailable, match="ringhold user create root"):
-        authorize(access, "ringhold.v1.KV/Get", request, plain_caller(address="ipv4:203.0.113.9:5000"))
-    for other in ("203.0.113.9", "::1:5"):
-        with pytest.raises(Unavailable, match="no users yet"):
-            authorize(access, "/metrics", None, plain_caller(address=other))
-    with_users = access_control(RULES, needs_users=True)
-    assert authorize(with_users, "ringhold.v1.KV/Get", request, plain_caller(SECRETS["shop"])) == SHOP
 
 
 @pytest.mark.parametrize(

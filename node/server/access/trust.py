@@ -1,0 +1,105 @@
+"""Whom a node serves while its cluster has no users. See docs/operate/security.md, "Before there are users".
+
+The *owner* is the node's Unix user, or root. Both could read the data directory anyway.
+"""
+
+import os
+import socket
+import sys
+from collections.abc import Container, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+from ....api._internal.open_nodes import FIRST_USER_COMMAND
+from ....api._internal.wire.addresses import is_ip, is_wildcard, parse_address
+from ....api.errors import Reason, error_for
+from .caller import Caller
+from .own_machine import ip_of, is_from_this_machine
+from .unix_users import UnknownUnixUser, unix_user_of
+
+ROOT = 0
+
+CREATE_A_USER = (
+    "To get a token, run this as the node's user on its machine, or with `docker exec` or `kubectl exec` in its "
+    f"container: {FIRST_USER_COMMAND}"
+)
+CREATE_USERS_UNATTENDED = "To get a token, start the node with RINGHOLD_FIRST_USERS_DIR"
+TRUST_HOST = "RINGHOLD_TRUST=host admits all users of the node's machine, and the host of its container"
+TRUST_EVERYONE = (
+    "RINGHOLD_TRUST=everyone admits anyone who can connect, such as other containers and clients of Docker Desktop"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Trust:
+    """The setting `trust`, and what it takes to apply it."""
+
+    level: Literal["owner", "host", "everyone"]
+    gateways: Container[str] = ()
+    """The IP addresses of the host, if the node runs in a container."""
+    grpc_addresses: Sequence[tuple[str, int]] = ()
+    """Where grpcio's own server listens, which does not tell to which address a client has connected."""
+    needs_certificate: bool = False
+    """Whether each interface has verified a certificate of its caller, which is then a credential."""
+
+    def check_served(self, caller: Caller) -> None:
+        """Raises Unavailable (NOT_LOCAL), because another node may already know the caller's token."""
+        if self.level == "everyone" or self.needs_certificate:
+            return
+        if self.level == "owner":
+            self._check_owner(
+                caller,
+                "this cluster has no users yet, so a node serves only its own Unix user and root",
+                f". Without a token, the node's setting {TRUST_HOST}, and {TRUST_EVERYONE}",
+            )
+        elif not is_from_this_machine(peer := caller.address()) and ip_of(peer) not in self.gateways:
+            raise error_for(
+                Reason.NOT_LOCAL,
+                f"this cluster has no users yet, so this node serves only its own machine, and not {ip_of(peer)}. "
+                f"{CREATE_A_USER}. Without a token, the node's setting {TRUST_EVERYONE}",
+            )
+
+    def check_may_create_users(self, caller: Caller) -> None:
+        """Raises Unavailable (NOT_LOCAL) unless the caller is the owner, whom the first user would lock out."""
+        # Other systems don't tell the user of a connection, so there the machine is all that a node can go by.
+        if sys.platform == "linux" or caller.is_forwarded or not is_from_this_machine(caller.address()):
+            self._check_owner(caller, "only the Unix user of a node, or root, can create the first user")
+
+    def _check_owner(self, caller: Caller, rule: str, alternatives: str = "") -> None:
+        try:
+            objection, advice = self._objection_to(caller), CREATE_A_USER
+        except UnknownUnixUser as error:
+            objection, advice = f"the node can't identify this client: {error}", CREATE_USERS_UNATTENDED
+        if objection:
+            raise error_for(Reason.NOT_LOCAL, f"{rule}, but {objection}. {advice}{alternatives}")
+
+    def _objection_to(self, caller: Caller) -> str:
+        """Why the caller is not the owner; empty if it is. Raises UnknownUnixUser."""
+        if caller.is_forwarded:
+            return "a proxy has forwarded this request"
+        if not is_from_this_machine(peer := caller.address()):
+            return f"this client connects from {ip_of(peer)}, outside of the node's machine or container"
+        user = caller.unix_user() if caller.unix_user else self._unix_user_at(peer)
+        if user is None:
+            raise UnknownUnixUser("the kernel reports no open socket for it, as if its address had been translated")
+        return "" if user in (ROOT, os.geteuid()) else f"this client runs as the user with the id {user}"
+
+    def _unix_user_at(self, peer: str) -> int | None:
+        """The user of a client of grpcio's server. Raises UnknownUnixUser.
+
+        The server's address must be certain: another user can connect from the same address and port as the owner to
+        a second address of the machine.
+        """
+        host, port = ip_of(peer), int(peer.rpartition(":")[2])
+        servers = [each for each in self.grpc_addresses if (":" in each[0]) == (":" in host)]
+        if len(servers) != 1:
+            raise UnknownUnixUser("that takes --grpc-server nghttp2, or a single IP address in --grpc")
+        return unix_user_of((host, port), servers[0])
+
+
+def specific_addresses(address: str) -> list[tuple[str, int]]:
+    """The IP addresses and the port of a server that has bound `address`. Empty if it listens on all interfaces."""
+    host, port = parse_address(address)
+    if is_ip(host):
+        return [] if is_wildcard(host) else [(host, port)]
+    return sorted({(str(found[4][0]), port) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)})

@@ -1,0 +1,123 @@
+"""Whom a node serves while it has no users. cluster/access/test_who_gets_in.py asks real nodes."""
+
+import os
+import socket
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import pytest
+from support.call_server import plain_caller
+from support.nodes import wait_until
+
+from ringhold.api.errors import Unavailable
+from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
+from ringhold.node.server.access.trust import Trust, specific_addresses
+from ringhold.node.server.access.unix_users import UnknownUnixUser, unix_user_of
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the user of a connection")
+
+GATEWAY = "203.0.113.1"
+
+
+def caller_from(host: str, user: int | None, *headers: str) -> Caller:
+    caller = plain_caller(address=f"ipv4:{host}:5000")
+    caller.headers, caller.unix_user = [(name, "x") for name in headers], lambda: user
+    return caller
+
+
+CALLERS = {
+    "owner": caller_from("127.0.0.1", os.geteuid()),
+    "root": caller_from("127.0.0.1", 0),
+    "other user": caller_from("127.0.0.1", os.geteuid() + 1),
+    "closed": caller_from("127.0.0.1", None),
+    "gateway": caller_from(GATEWAY, None),
+    "other host": caller_from("203.0.113.9", None),
+    **{header: caller_from("127.0.0.1", 0, header) for header in PROXY_HEADERS},
+}
+
+
+def admitted_by(check: Callable[[Caller], None]) -> set[str]:
+    admitted = set(CALLERS)
+    for name, caller in CALLERS.items():
+        try:
+            check(caller)
+        except Unavailable:
+            admitted.remove(name)
+    return admitted
+
+
+@pytest.mark.parametrize(
+    ("level", "needs_certificate", "served"),
+    [
+        ("owner", False, {"owner", "root"}),
+        ("host", False, CALLERS.keys() - {"other host"}),
+        ("everyone", False, CALLERS.keys()),
+        ("owner", True, CALLERS.keys()),
+    ],
+)
+def test_trust_decides_who_is_served_but_not_who_creates_the_first_user(level, needs_certificate, served) -> None:
+    trust = Trust(level=level, gateways={GATEWAY}, needs_certificate=needs_certificate)
+    assert admitted_by(trust.check_served) == served
+    assert admitted_by(trust.check_may_create_users) == {"owner", "root"}
+
+
+def test_a_refusal_names_the_settings_that_would_admit_the_client() -> None:
+    with pytest.raises(Unavailable, match=r"docker exec.*user create.*RINGHOLD_TRUST=host.*RINGHOLD_TRUST=everyone"):
+        Trust(level="owner").check_served(CALLERS["gateway"])
+    with pytest.raises(Unavailable, match=r"docker exec.*user create.*RINGHOLD_TRUST=everyone.*Docker Desktop"):
+        Trust(level="host").check_served(CALLERS["other host"])
+
+
+def test_a_client_that_the_kernel_does_not_identify_is_refused() -> None:
+    def sandboxed() -> int:
+        raise UnknownUnixUser("no netlink")
+
+    caller = plain_caller(address="ipv4:127.0.0.1:5000")
+    caller.unix_user = sandboxed
+    with pytest.raises(Unavailable, match=r"no netlink.*RINGHOLD_FIRST_USERS_DIR.*RINGHOLD_TRUST=host"):
+        Trust(level="owner").check_served(caller)
+    Trust(level="host").check_served(caller)
+
+
+def test_on_other_systems_the_machine_creates_the_first_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "platform", "darwin")
+    assert admitted_by(Trust(level="host").check_may_create_users) == {"owner", "root", "other user", "closed"}
+
+
+@contextmanager
+def connection(listen_host: str, host: str) -> Iterator[tuple[socket.socket, socket.socket]]:
+    """The client's end and the server's."""
+    family = socket.AF_INET6 if ":" in listen_host else socket.AF_INET
+    with (
+        socket.create_server((listen_host, 0), family=family, dualstack_ipv6=listen_host == "::") as listener,
+        socket.create_connection((host, listener.getsockname()[1])) as client,
+        listener.accept()[0] as accepted,
+    ):
+        yield client, accepted
+
+
+@pytest.mark.parametrize(("listen_host", "host"), [("127.0.0.1", "127.0.0.1"), ("::", "127.0.0.2"), ("::1", "::1")])
+def test_a_connection_has_a_user_until_its_client_closes(listen_host: str, host: str) -> None:
+    """The kernel reports root for a closed socket."""
+    if ":" in listen_host and not socket.has_dualstack_ipv6():
+        pytest.skip("this machine has no IPv6")
+    with connection(listen_host, host) as (client, accepted):
+        ends = accepted.getpeername(), accepted.getsockname()
+        assert unix_user_of(*ends) == os.geteuid()
+        client.close()
+        wait_until(lambda: unix_user_of(*ends) is None, "the socket has no user")
+
+
+def test_a_listener_at_the_address_of_a_client_is_not_that_client() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        assert unix_user_of(listener.getsockname(), ("127.0.0.1", 1)) is None
+
+
+def test_a_client_of_grpcio_s_server_is_identified_only_if_the_address_that_it_has_called_is_certain() -> None:
+    with connection("127.0.0.1", "127.0.0.1") as (client, accepted):
+        caller, port = plain_caller(address=f"ipv4:127.0.0.1:{client.getsockname()[1]}"), accepted.getsockname()[1]
+        for host in ("127.0.0.1", "localhost"):
+            Trust(level="owner", grpc_addresses=specific_addresses(f"{host}:{port}")).check_served(caller)
+        with pytest.raises(Unavailable, match="--grpc-server nghttp2"):
+            Trust(level="owner", grpc_addresses=specific_addresses(f"0.0.0.0:{port}")).check_served(caller)
