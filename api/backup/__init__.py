@@ -12,7 +12,7 @@ from .contents import BackupManifest
 from .continuous.following import FollowOptions, follow_cluster
 from .continuous.freezing import FrozenPoint, freeze_cluster, unfreeze_cluster
 from .continuous.keeping import keep_standby
-from .continuous.promoting import Promotion, promote_standby
+from .continuous.promoting import Promotion, PromotionIncomplete, promote_standby
 from .continuous.promotion_plans import PromotionPlan, plan_promotion
 from .continuous.retention import ListedSeries, list_series, prunable_series, remove_series
 from .continuous.slots import stop_following
@@ -66,6 +66,7 @@ __all__ = [
     "ListedBackup",
     "ListedSeries",
     "Promotion",
+    "PromotionIncomplete",
     "PromotionPlan",
     "RestoreCounts",
     "RestoreIncomplete",

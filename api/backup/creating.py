@@ -59,6 +59,7 @@ from .errors import (
     DestinationFailed,
     DestinationTaken,
     FileInArchive,
+    InvalidBackupOptions,
     RestoreUnfinished,
     WrongBackupKey,
 )
@@ -96,7 +97,7 @@ class BackupOptions:
     `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits the rate of reading from the
     nodes. `new_cluster` allows a destination whose newest backup belongs to another cluster. `during_restore` allows a
     cluster with an unfinished restore or a partly applied restore point. `begins_journal` lets `follow_cluster`
-    continue from the backup.
+    continue from the backup. `no_encryption` allows a backup without a key after an encrypted one.
     """
 
     incremental: bool = False
@@ -106,6 +107,7 @@ class BackupOptions:
     new_cluster: bool = False
     during_restore: bool = False
     begins_journal: bool = False
+    no_encryption: bool = False
 
 
 class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -143,6 +145,10 @@ def create_backup(
     BackupStopped, and Ctrl-C as BackupInterrupted.
     """
     options, events = options or BackupOptions(), events or BackupEvents()
+    if not options.no_encryption:
+        destination.check_key_not_forgotten()
+    elif destination.key is not None:
+        raise InvalidBackupOptions("--no-encryption takes no key: omit --key-file, and unset RINGHOLD_BACKUP_KEY_FILE")
     workers = SegmentWorkers(options.bytes_per_s_max)
     saved = resumable(client, destination, events.note) if options.resume else None
     saved = saved or begin_backup(client, destination, options, events.note)
@@ -183,13 +189,8 @@ def resumable(client: Client, destination: BackupDestination, note: Callable[[st
     newest = next(reversed(destination.backups()), None)
     try:
         saved = None if newest is None or newest.manifest() else newest.read_document(PROGRESS, SavedBackup)
-    except (BackupDamaged, FileInArchive) as error:  # a schedule may always ask to resume, and must get its backups
-        note(f"warning: {error}")
-        saved = None
-    except WrongBackupKey as error:
-        if destination.key is None:  # a forgotten key must not lead to a backup that anybody can read
-            raise
-        note(f"warning: {error}")
+    except (BackupDamaged, FileInArchive, WrongBackupKey) as error:
+        note(f"warning: {error}")  # a schedule may always ask to resume, and must get its backups
         saved = None
     if newest is None or saved is None:
         note("nothing to resume")
@@ -322,9 +323,7 @@ def choose_parent(
         note(f"warning: making a full backup: {error}")
         return None
     except WrongBackupKey as error:
-        if destination.key is None:  # a forgotten key must not lead to a backup that anybody can read
-            raise
-        note(f"warning: making a full backup with the new key: {error}")
+        note(f"warning: making a full backup {'with the new' if destination.key else 'without a'} key: {error}")
         return None
     if len(chain.links) >= chain_max:
         note(f"making a full backup: the chain has {len(chain.links)} backups")

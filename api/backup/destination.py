@@ -25,7 +25,15 @@ from .contents import (
 )
 from .encryption import BackupKey
 from .envelope import FILE_BYTES_MAX, NOT_ENCRYPTED, unwrap, wrap
-from .errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions, WrongBackupKey
+from .errors import (
+    BackupDamaged,
+    BackupNotFound,
+    BackupTooNew,
+    DestinationFailed,
+    FileInArchive,
+    InvalidBackupOptions,
+    WrongBackupKey,
+)
 from .stores import BackupStore, FolderStore, StoredFile
 
 URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
@@ -105,6 +113,21 @@ class BackupDestination:
         if unfinished is None:
             raise BackupNotFound(f"{self} has no backup{'' if backup_id is None else f' {backup_id}'}")
         raise BackupNotFound(f"backup {unfinished.id} in {self} is unfinished: it has no manifest")
+
+    def check_key_not_forgotten(self) -> None:
+        """Raise WrongBackupKey if there is no key, and the newest finished backup or a later one is encrypted."""
+        for backup in reversed(self.backups()) if self.key is None else ():
+            try:
+                if backup.read(INVENTORY) is not None:
+                    return
+                backup.read(PROGRESS)
+            except (BackupDamaged, BackupTooNew, FileInArchive):  # the backup before it decides
+                continue
+            except WrongBackupKey as error:
+                raise WrongBackupKey(
+                    f"backup {backup.id} in {self} is encrypted, and anybody could read the next one: give the key "
+                    "with --key-file. To stop encrypting, run `ringhold backup create` once with --no-encryption"
+                ) from error
 
 
 class FolderFiles:

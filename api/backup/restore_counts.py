@@ -35,22 +35,26 @@ class RestoreCounts(_Items):
     vanished: int = 0
     failed_indexes: Mapping[str, str] = MappingProxyType({})
     """The names of the indexes that were not restored correctly, each with the reason."""
+    failed_quotas: tuple[str, ...] = ()
+    """A message for each quota that the cluster has refused."""
 
     @property
     def is_complete(self) -> bool:
-        """Whether every record and index was restored (P20)."""
-        return not (self.rejected or self.vanished or self.failed_indexes)
+        """Whether every record, index and quota was restored (P20)."""
+        return not (self.rejected or self.vanished or self.failed_indexes or self.failed_quotas)
 
 
 class RestoreIncomplete(BackupError):
-    """The restore ended, but records have vanished or an index was not restored. `counts` has the details."""
+    """The restore ended, but a record, an index or a quota was not restored. `counts` has the details."""
 
     def __init__(self, counts: RestoreCounts) -> None:
         super().__init__(counts)
         self.counts = counts
 
     def __str__(self) -> str:
-        problems = list(self.counts.failed_indexes.values())
+        problems = [*self.counts.failed_indexes.values(), *self.counts.failed_quotas]
+        if self.counts.rejected:
+            problems.append(f"an index has rejected {self.counts.rejected} of its records")
         if self.counts.vanished:
             problems.append(f"somebody has deleted {self.counts.vanished} of its records meanwhile")
         return f"backup {self.counts.manifest.id} is incompletely restored: {'; '.join(problems)}"

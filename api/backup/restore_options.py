@@ -14,7 +14,10 @@ from .errors import InvalidBackupOptions
 @loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreOptions:
-    """Options for `plan_restore`. By default, the entire newest backup is restored into an empty cluster."""
+    """Options for `plan_restore`. By default, the entire newest backup is restored into an empty cluster.
+
+    If the destination has later restore points, `at` or `backup_id` must choose between them and the backup.
+    """
 
     backup_id: str | None = None
     at: datetime | Literal["latest"] | None = None
@@ -28,8 +31,11 @@ class RestoreOptions:
     only_missing: bool = False
     """Keeps all records that the cluster has."""
     ttl: TtlMode | None = None
-    """With "elapsed", the time since the backup counts against TTLs. The default is "remaining": it does not."""
-    with_users: bool = True
+    """With "elapsed", the default, the time since the backup counts against TTLs. With "remaining" it does not, so
+    expired records return. A resumed restore and a standby keep their mode, and a new standby uses "remaining"."""
+    with_users: bool | None = None
+    """Whether to add the backup's users, roles and tokens. By default they are added to any cluster except the
+    backup's own, where the missing ones were deleted on purpose."""
     resume: bool = False
     """Continues an unfinished restore of the same prefixes, with the options that it had."""
     bytes_per_s_max: int | None = None
@@ -48,6 +54,8 @@ def check_options(options: RestoreOptions) -> None:
         raise InvalidBackupOptions("--to-prefix covers the original keys too: choose one that lies beside them")
     if to_prefix.startswith(POSITION_PREFIX):
         raise InvalidBackupOptions(f"{POSITION_PREFIX.decode()} has the positions of restores: choose another prefix")
+    if options.with_users and (to_prefix or options.prefix):
+        raise InvalidBackupOptions("a restore of a prefix adds no users: omit --with-users, or the prefixes")
     if options.ttl not in (None, *get_args(TtlMode)):
         raise InvalidBackupOptions(f"--ttl is remaining or elapsed, not {options.ttl!r}")
     if options.bytes_per_s_max is not None and options.bytes_per_s_max < 1:

@@ -23,15 +23,15 @@ from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
 from .chains import BackupChain
-from .contents import ArchivedIndex, ArchivedRecord
+from .contents import ArchivedIndex, ArchivedRecord, BackupInventory
 from .continuous.listings import TimelineReader
 from .continuous.moments import time_ms_of
 from .continuous.series import point_named
-from .continuous.states import chain_at, chain_to, note_later_points
+from .continuous.states import chain_at, chain_to, check_no_later_points, refuse_unless_named
 from .destination import BackupDestination
 from .errors import RestoreRefused
 from .restore_options import RestoreOptions, check_options
-from .restored_access import missing_access
+from .restored_access import lacking_in, missing_access, shares_a_token
 from .retrier import Retrier
 from .saved_positions import count_records, has_records
 from .selection import Selection, missing_among
@@ -100,6 +100,8 @@ class RestorePlanner:
         self._target = self._to_prefix or self._prefix
         self._at_ms = None if options.at is None else time_ms_of(options.at)
         self._warned: set[str] = set()
+        self._unfinished: list[RestorePosition] = []
+        """The restores that were unfinished in the backup."""
 
     def plan(self, destination: BackupDestination) -> RestorePlan:
         client = self._client
@@ -110,8 +112,7 @@ class RestorePlanner:
         saved = self._saved_position()
         chain = self._choose_chain(destination, saved)
         self._pin(chain)
-        first = RestorePosition(chain.inventory.manifest.id, [], at_ms=self._at_ms, point=chain.point_name)
-        position = self._with_options(saved or first)
+        position = self._with_options(saved or self._first_position(chain))
         is_resumed = saved is not None and not saved.is_deleting
         keeps_records = is_resumed or position.only_missing
         if not keeps_records and not options.overwrite and call(has_records, client, self._target):
@@ -123,6 +124,8 @@ class RestorePlanner:
         listed = call(client.list_indexes)
         declared = [each for each in listed if each.state != "DROPPING"]
         check_no_rebuild(declared, self._target)
+        if not is_resumed:
+            self._check_copies_stay_apart(declared)
         indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position, level)
         # An index that an earlier attempt has created is still new: it may give way to the records.
         own = [each for each in declared if each.name not in position.new_indexes]
@@ -146,7 +149,15 @@ class RestorePlanner:
         if self._target and not survey.total:  # with --overwrite a misspelt prefix would only delete
             raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
         unfit = {each.name: index_check.unfit[each.name] for each in indexes if each.name in index_check.unfit}
-        self._warn_of_plan(selection, enforced, unfit)
+        for name, reason in unfit.items():
+            self._events.note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")
+        if saved is None:
+            self._check_is_whole(chain)
+        if survey.with_ttl and selection.ttl == "elapsed" and selection.age_ms() < -CLOCK_SKEW_MS_MAX:
+            raise RestoreRefused(
+                "by the clock of this machine the backup is made in the future, so expired records can't be told from "
+                "others: correct the clock, or add --ttl remaining to restore them all"
+            )
         return RestorePlan(
             chain=chain,
             options=options,
@@ -172,8 +183,55 @@ class RestorePlanner:
             return chain_at(destination, self._at_ms, backup_id, self._events.note)
         chain = BackupChain(destination, destination.finished(backup_id))
         if backup_id is None:
-            note_later_points(destination, chain.inventory.manifest, self._events.note)
+            check_no_later_points(destination, chain.inventory.manifest)
         return chain
+
+    def _first_position(self, chain: BackupChain) -> RestorePosition:
+        """The position of a new restore, with the defaults. Those of the class are for what earlier releases saved."""
+        with_users = self._options.with_users
+        if with_users is None:
+            with_users = not self._target and self._retrier.call(self._adds_users_by_default, chain.inventory)
+        backup_id = chain.inventory.manifest.id
+        return RestorePosition(
+            backup_id, [], with_users=with_users, ttl="elapsed", at_ms=self._at_ms, point=chain.point_name
+        )
+
+    def _adds_users_by_default(self, inventory: BackupInventory) -> bool:
+        """Whether the users that the cluster lacks are new to it. Otherwise somebody has deleted them on purpose."""
+        client, origin = self._client, inventory.manifest.origin
+        present = client.admin.list_access()
+        lacking = len(lacking_in(present, inventory.access))
+        if origin is not None and origin.cluster_id == client.admin.topology().cluster_id:
+            if lacking:
+                self._events.note(
+                    f"leaving out {lacking} of the backup's users, roles and tokens, which this cluster has deleted "
+                    "since; --with-users adds them"
+                )
+            return False
+        # A recovery, a promotion or a restore gives a cluster another id.
+        if lacking and shares_a_token(present, inventory.access) and has_records(client, b""):
+            raise RestoreRefused(
+                f"this cluster continues the backup's, and lacks {lacking} of its users, roles and tokens, which may "
+                "have been deleted on purpose. To leave them out, add --no-users. To add them, add --with-users"
+            )
+        return True
+
+    def _check_is_whole(self, chain: BackupChain) -> None:
+        """Refuse a state in which a restore of some of the selected keys was unfinished, unless it is named."""
+        manifest = chain.inventory.manifest
+        is_named = self._at_ms == manifest.created_ms or (self._at_ms is None and self._options.backup_id is not None)
+        for other in self._unfinished:
+            if other.prefix.startswith(self._prefix) or self._prefix.startswith(other.prefix):
+                doubt = f"this backup may lack records: it was made during the restore of {other.describe()}"
+                refuse_unless_named(doubt, manifest.created_ms, self._events.note, is_named=is_named)
+
+    def _check_copies_stay_apart(self, declared: Sequence[DeclaredIndex]) -> None:
+        for index in declared if self._to_prefix else ():
+            if self._to_prefix.startswith(index.prefix) and self._prefix.startswith(index.prefix):
+                raise RestoreRefused(
+                    f"the queries of index {index.name!r} would find the copies beside the originals. Choose a "
+                    "--to-prefix that the index does not cover, or restore into another cluster"
+                )
 
     def _pin(self, chain: BackupChain) -> None:
         if failure := chain.pin():
@@ -241,7 +299,7 @@ class RestorePlanner:
             prefix=self._prefix,
             to_prefix=self._to_prefix,
             only_missing=self._options.only_missing or position.only_missing,
-            with_users=self._options.with_users and position.with_users,
+            with_users=position.with_users if self._options.with_users is None else self._options.with_users,
             ttl=self._options.ttl or position.ttl,
             is_deleting=False,
         )
@@ -341,8 +399,7 @@ class RestorePlanner:
         for record in records:
             other = position_in(record.key, record.value)
             if other is not None and not other.to_prefix:
-                during = f"it was made during the restore of {other.describe()}"
-                self._warn_once("position", f"this backup may lack records: {during}")
+                self._unfinished.append(other)
             yield record
 
     def _check_values_are_free(self, index: str, keys_by_value: dict[bytes, bytes]) -> None:
@@ -369,16 +426,6 @@ class RestorePlanner:
             for name, _ in record.entries[:1]:
                 example = f"{name!r} becomes {selection.entry_prefix + name!r}"
                 self._warn_once("entries", f"the copies have their explicit entries under other names: {example}")
-
-    def _warn_of_plan(self, selection: Selection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]) -> None:
-        note = self._events.note
-        for name, reason in unfit.items():
-            note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")
-        for index in enforced:
-            if self._to_prefix and self._to_prefix.startswith(index.prefix):
-                note(f"warning: index {index.name!r} covers --to-prefix, so its queries will find the copies")
-        if selection.ttl == "elapsed" and selection.age_ms() < -CLOCK_SKEW_MS_MAX:
-            note("warning: by the clock of this machine the backup is made in the future, so no time has elapsed")
 
     def _warn_once(self, topic: str, warning: str) -> None:
         if topic not in self._warned:

@@ -27,14 +27,24 @@ def missing_access(client: Client, rules: AccessRules, caller: str) -> list[Acce
             f"{different[0]} has different permissions in the cluster than in the backup: "
             "delete it there, or add --no-users"
         )
+    missing = lacking_in(present, rules)
+    check_room(present, missing)
+    return missing
+
+
+def lacking_in(present: AccessList, rules: AccessRules) -> list[AccessOperation]:
+    roles, users = {each.name for each in present.roles}, {each.name for each in present.users}
     tokens = {each.id for each in present.tokens}
-    missing: list[AccessOperation] = [
+    return [
         *(each for each in rules.roles if each.name not in roles),
         *(each for each in rules.users if each.name not in users),
         *(each for each in rules.tokens if each.id not in tokens),
     ]
-    check_room(present, missing)
-    return missing
+
+
+def shares_a_token(present: AccessList, rules: AccessRules) -> bool:
+    """Tokens are random, so a cluster that has one of the backup has got users from the backup's cluster before."""
+    return not {each.id for each in present.tokens}.isdisjoint(each.id for each in rules.tokens)
 
 
 def check_room(present: AccessList, missing: Sequence[AccessOperation]) -> None:

@@ -43,9 +43,8 @@ HOW_TO_CONTINUE = "the restore is unfinished: add --resume to continue it"
 def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None = None) -> RestoreCounts:
     """Execute a restore plan, and return when the records are committed and the indexes are built.
 
-    Check `rejected` in the result. If anything else is missing at the end, RestoreIncomplete is raised.
-
-    Raises BackupError. Client errors are raised as BackupStopped, and Ctrl-C as BackupInterrupted.
+    Raises RestoreIncomplete if anything is missing at the end, and other BackupErrors.
+    Client errors are raised as BackupStopped, and Ctrl-C as BackupInterrupted.
     """
     try:
         counts = BackupRestorer(client=client, plan=plan, events=events or BackupEvents()).run()
@@ -59,8 +58,7 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
         if isinstance(error, BackupDamaged):  # then there may be nothing to resume
             check_not_pruned([each.files for each in plan.chain.links], "the restore is unfinished")
         raise type(error)(f"{error}; {HOW_TO_CONTINUE}") from error
-    # A program for 0.2.0 expects rejected records in the result, and would overlook anything else there (P20).
-    if counts.vanished or counts.failed_indexes:
+    if not counts.is_complete:
         raise RestoreIncomplete(counts)
     return counts
 
@@ -108,7 +106,7 @@ class BackupRestorer:
         for first in range(0, len(plan.access), OPERATIONS_MAX):
             call(admin.change_access, *plan.access[first : first + OPERATIONS_MAX])
         vanished = self._count_vanished()
-        self._add_quotas()
+        failed_quotas = self._add_quotas()
         call(self._record.remove)
         self._pin.release()
         for rejection in counters.first_rejections:
@@ -127,6 +125,7 @@ class BackupRestorer:
         counts.expired = counters.expired
         counts.vanished = vanished
         counts.failed_indexes = failed_indexes
+        counts.failed_quotas = failed_quotas
         return counts
 
     def _check_plan_holds(self) -> None:
@@ -240,17 +239,21 @@ class BackupRestorer:
             return f"index {index.name!r} has failed: correct its records and create it again"
         return f"index {index.name!r} was not restored: {error.message}"
 
-    def _add_quotas(self) -> None:
-        """Restore the quotas, last because the records may exceed them. A restore of a prefix leaves them out."""
+    def _add_quotas(self) -> tuple[str, ...]:
+        """Restore the quotas, last because the records may exceed them, and return the failures."""
         archived = self._plan.chain.inventory.access.quotas
         if not archived or self._plan.selection.target:
-            return
+            return ()
         plan = plan_quotas(archived, self._retrier.call(present_quotas, self._client), frozenset())
         if plan.own:
             self._events.note(f"warning: {own_quotas_text(plan)}")
+        failures = []
         for prefix, bytes_max in plan.changes.items():
-            problem = self._retrier.call(change_quota, self._client, prefix, bytes_max)
-            self._events.note(f"warning: {problem}" if problem else f"restored the quota of {format_key(prefix)}")
+            if failure := self._retrier.call(change_quota, self._client, prefix, bytes_max):
+                failures.append(failure)
+            else:
+                self._events.note(f"restored the quota of {format_key(prefix)}")
+        return tuple(failures)
 
     def _count_vanished(self) -> int:
         """A lower bound for the restored records deleted since. Other records under the prefix can hide a deletion."""

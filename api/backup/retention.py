@@ -178,7 +178,7 @@ def prunable_backups(
         events.note(f"{backup_id} stays, because a restore reads it, or was interrupted within a day")
     prunable = replace(rule, needed=rule.needed | pinned).prunable(backups)
     if keep_within and any(each.state is not BackupState.UNFINISHED for each in prunable):
-        warn_of_believed_ages(rule, backups, keep_within, events)
+        check_ages_are_known(rule, backups, keep_within)
     return [replace(each, expired_s=expired_s) for each in prunable]
 
 
@@ -196,13 +196,11 @@ def with_log_time_ages(
     return sure
 
 
-def warn_of_believed_ages(
-    rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
-) -> None:
+def check_ages_are_known(rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta) -> None:
     if rule.created_since_s > older_s(with_log_times(backups), keep_within.total_seconds()):
-        events.note(
-            "warning: --keep-within believes the times of the backups of version 0.3.0 or earlier, so a clock that "
-            "was ahead removes too many. With their key in --key-file, it checks those times"
+        raise WrongBackupKey(
+            "nothing was removed, because --keep-within can't check the times of encrypted backups of version 0.3.0 or "
+            "earlier: give their key with --key-file, or prune them by --keep alone"
         )
 
 

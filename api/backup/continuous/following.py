@@ -280,12 +280,11 @@ class Archiver:
             raise WrongMode(NOT_A_STANDBY)
         self._mode_at_start = mode
         self._series = None
+        self._destination.check_key_not_forgotten()
         is_unreadable = False
         try:
             stored = self._own_last_stored()
         except (BackupDamaged, WrongBackupKey) as error:
-            if isinstance(error, WrongBackupKey) and self._destination.key is None:
-                raise  # a forgotten key must not lead to points that anybody can read
             note(f"warning: the restore points can't be continued, which leaves a gap: {error}")
             stored = None
             is_unreadable = True

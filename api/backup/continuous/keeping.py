@@ -118,10 +118,11 @@ def begin_standby(
         raise RestoreRefused(NOT_EMPTY)
     if is_new:
         position = call(initial_position, client, position, point, move, options, events)
-    gains_users = options.with_users and not position.with_users
+    with_users = options.with_users is not False
+    gains_users = with_users and not position.with_users
     if gains_users:
         events.note("warning: the last run had --no-users and this one has not, so the users are copied from now on")
-    position = position.started_with(ttl=options.ttl, with_users=options.with_users)
+    position = position.started_with(ttl=options.ttl, with_users=with_users)
     call(note_if_ttls_run, client, position, events)
     standby = Standby(client=client, mode=mode, position=position, retrier=retrier, options=options, events=events)
     is_repeated = gains_users and point.marker == position.reached_marker
@@ -153,7 +154,7 @@ def initial_position(
     """The position of a new standby. Its users and quotas count as its own, unless a move gave them to its source."""
     if move is not None and point.access.has_moved_quotas:
         position = position.with_quotas(present_quotas(client))
-    if options.with_users:
+    if options.with_users is not False:
         caller = client.whoami().user
         if move and move.with_users and caller and point.access.users:
             return position.with_access(all_as_copied(client.admin.list_access(), caller))

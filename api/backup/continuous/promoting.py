@@ -28,7 +28,7 @@ from .copied_access import note_own_access
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .points import BackupPoint
-from .promotion_plans import PromotionPlanner
+from .promotion_plans import PromotionPlanner, revival_texts
 from .standby import Standby
 
 BUILD_POLL_S = 0.2
@@ -50,6 +50,17 @@ class Promotion:
     problems: tuple[str, ...]
 
 
+class PromotionIncomplete(BackupError):
+    """The cluster is promoted and takes writes, but differs from its source. `promotion.problems` says how."""
+
+    def __init__(self, promotion: Promotion) -> None:
+        super().__init__(promotion)
+        self.promotion = promotion
+
+    def __str__(self) -> str:
+        return f"the cluster takes writes, but is incompletely promoted: {'; '.join(self.promotion.problems)}"
+
+
 def promote_standby(
     client: Client,
     destination: BackupDestination | None,
@@ -60,12 +71,12 @@ def promote_standby(
     ticket: str | None = None,
     wait_s: float = 60.0,
 ) -> Promotion:
-    """Apply the last restore point up to `at`, and enable writes. Check `problems` in the result.
+    """Apply the last restore point up to `at`, and enable writes.
 
     With a `ticket` from `freeze_cluster`, waits up to `wait_s` for that restore point and for a new one that shows the
     source still frozen, and otherwise changes nothing. Without a destination, the standby is promoted as it is, which
     needs `force` if a restore point is partly applied. `events` receives the warnings from `plan_promotion`. Raises
-    BackupError and RingholdError.
+    PromotionIncomplete if the promoted cluster has problems, other BackupErrors, and RingholdError.
     """
     events = events or BackupEvents()
     planner = PromotionPlanner(client=client, destination=destination, events=events, at=at, force=force, ticket=ticket)
@@ -78,17 +89,22 @@ def promote_standby(
             # The takeover has added one step. Any other means that `restore --follow` has gone on since the plan.
             if standby.mode.step != planned.mode.step + 1:
                 target = planner.target_for(standby)
-            for warning in planner.describe(standby, target).warnings:
+            plan = planner.describe(standby, target)
+            for warning in plan.warnings:
                 events.note(f"warning: {warning}")
             if target is not None:
                 standby.apply(target.point, target.changes)
             if not force:
                 planner.check_no_restore()
-        return finish(client, standby, target.point if target else None, retrier, events)
+        revivals = revival_texts(plan.revived_tokens)
+        promotion = finish(client, standby, target.point if target else None, revivals, retrier, events)
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
     except KeyboardInterrupt as error:
         raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
+    if promotion.problems:
+        raise PromotionIncomplete(promotion)
+    return promotion
 
 
 def complete_earlier_promotion(client: Client, retrier: Retrier) -> None:
@@ -131,7 +147,12 @@ def given_up_on_error(standby: Standby) -> Iterator[None]:
 
 
 def finish(
-    client: Client, standby: Standby, point: BackupPoint | None, retrier: Retrier, events: BackupEvents
+    client: Client,
+    standby: Standby,
+    point: BackupPoint | None,
+    revivals: list[str],
+    retrier: Retrier,
+    events: BackupEvents,
 ) -> Promotion:
     """Make the standby writable, wait for its indexes, and report how it differs from the source."""
     position = standby.position
@@ -165,5 +186,5 @@ def finish(
     return Promotion(
         point_ms=exact.created_ms if exact else 0,
         was_frozen=bool(exact and exact.frozen_step),
-        problems=tuple(problems),
+        problems=(*problems, *revivals),
     )

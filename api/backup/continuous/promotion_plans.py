@@ -40,7 +40,7 @@ from .points import BackupPoint
 from .series import newest_points, point_named
 from .spool import Spool
 from .standby import Standby
-from .states import PointChain
+from .states import PointChain, check_is_recent
 from .tickets import FreezeTicket
 
 LATE_POINT_MS_MAX = 5_000
@@ -258,8 +258,7 @@ class PromotionPlanner:
         elif target is not None or (position.whole and not position.whole.has_quotas and not position.problems):
             warnings.append("the quotas may differ from the source's, because version 0.3.0 did not back them up")
         revived = self._revived_tokens(position, target.point) if target and position.with_users else {}
-        for token, user in revived.items():
-            warnings.append(f"token {token} of {user} was revoked since, and works again after the promotion")
+        warnings += revival_texts(revived)
         return PromotionPlan(
             point_ms=point.created_ms if point else 0,
             age_s=max(0, now_ms() - point.created_ms) / 1000 if point else None,
@@ -284,6 +283,14 @@ class PromotionPlanner:
         return {each.id: each.user for each in valid if each.id in copied and each.id in revoked}
 
 
+def revival_texts(revived_tokens: dict[str, str]) -> list[str]:
+    return [
+        f"token {token} of {user} was revoked since, and works again after the promotion: end that with "
+        f"`ringhold token revoke {token}`"
+        for token, user in revived_tokens.items()
+    ]
+
+
 def readable_points(destination: BackupDestination, *passed_over: type[BackupError]) -> Iterator[BackupPoint]:
     """The restore points, the newest first, without those that raise one of the errors `passed_over`."""
     for file in newest_points(destination):
@@ -305,6 +312,7 @@ def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents 
         (events or BackupEvents()).note(f"warning: {warning}")
     assert state.point is not None
     point = point_named(destination, state.point.name).read()
+    check_is_recent(point.created_ms, at_ms, every_ms=point.every_ms)
     newest = reader.timeline.backup_after(state, at_ms)
     if newest is None or at_ms == point.created_ms:
         return point

@@ -5,13 +5,13 @@ and the point before it, and every backup that was made between two points of on
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
+from datetime import timedelta
 from typing import NamedTuple
 
 from ..chains import BackupChain, newest_of_each_key
 from ..contents import CHUNK_SUFFIX, ArchivedRecord, BackupInventory, BackupManifest
 from ..destination import BackupDestination
-from ..errors import BackupDamaged, BackupError, BackupTooNew, WrongBackupKey
+from ..errors import BackupDamaged, BackupError, BackupTooNew, RestoreRefused, WrongBackupKey
 from ..workers import BackupEvents
 from .changes import ChangesReader
 from .listings import TimelineReader
@@ -20,7 +20,7 @@ from .pacing import BEHIND_MS_MAX
 from .points import BackupPoint, PointId
 from .series import point_named
 from .spool import Spool
-from .timeline import doubts_about
+from .timeline import EARLY_MS_MAX, doubts_about
 
 Note = Callable[[str], object]
 
@@ -35,6 +35,8 @@ class PointChain(BackupChain):
         self.inventory = point.as_inventory(manifest)
         self.point_name = point.name
         self._point = point
+        self.doubts: list[str] = []
+        """Why the base may be of another history than the restore point."""
         self._changes = Spool(len(point.segments))
         changes = ChangesReader(reader.destination, reader.series)
         self.points, self.first = changes.add(point, manifest.marker, self._changes)
@@ -72,24 +74,55 @@ def is_live(record: ArchivedRecord, clock_ms: int) -> bool:
 
 
 def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, note: Note) -> BackupChain:
-    """The last restore point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
+    """The last restore point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError.
+
+    A state that may not be the one of that time is refused, unless `at_ms` is its exact time.
+    """
     reader = TimelineReader(destination)
     if backup_id is not None or not any(each.backup for each in reader.timeline.states):
         destination.finished(backup_id)  # raises an error that says why there is no such backup
-    else:
-        note_if_newest_is_unreadable(destination, note)
     state, _, warnings = reader.choose(at_ms, backup_id)
     for warning in warnings:
         note(f"warning: {warning}")
+    is_named = at_ms == state.created_ms
+    if backup_id is None and all(each.created_ms <= at_ms for each in reader.timeline.states):
+        refuse_unless_named(why_newest_is_left_out(destination), state.created_ms, note, is_named=is_named)
     if state.backup is not None:
-        note_if_later_than_named(destination, state.backup, at_ms, note)
+        check_is_recent(state.created_ms, at_ms, every_ms=0)
+        doubt = why_later_than_named(destination, state.backup, at_ms)
+        refuse_unless_named(doubt, state.created_ms, note, is_named=is_named)
         return BackupChain(destination, destination.backup(state.backup.id))
     assert state.point is not None
     reader.bases_of(state.point, backup_id)  # called for its error, which has advice, unlike that of `read`
     point = point_named(destination, state.point.name).read()
+    check_is_recent(point.created_ms, at_ms, every_ms=point.every_ms)
     if point.frozen_step:  # its time keeps advancing, and its records do not
         note("warning: the cluster was frozen at that restore point, so this lacks the writes of its replacement")
-    return chain_to(reader, point, note, backup_id=backup_id)
+    chain = chain_to(reader, point, note, backup_id=backup_id)
+    if chain.doubts and backup_id is None:
+        chain.unpin()
+        raise RestoreRefused(
+            f"the restore points may not fit their backup, as the warning says. If the source was not rolled back, add "
+            f"--id {chain.inventory.manifest.id}"
+        )
+    return chain
+
+
+def refuse_unless_named(doubt: str, created_ms: int, note: Note, *, is_named: bool) -> None:
+    """Raise RestoreRefused for a doubt about a state, if there is one. Whoever names that very state accepts it."""
+    if doubt and not is_named:
+        raise RestoreRefused(f"{doubt}. To accept this state, use --at {time_text(created_ms)}")
+    if doubt:
+        note(f"warning: {doubt}")
+
+
+def check_is_recent(created_ms: int, at_ms: int, *, every_ms: int) -> None:
+    """Refuse a state that lacks more writes from before the time than the interval of restore points explains."""
+    if created_ms + every_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
+        early = timedelta(seconds=(at_ms - created_ms) // 1000)
+        raise RestoreRefused(
+            f"the last state before that time is {early} older. To accept this state, use --at {time_text(created_ms)}"
+        )
 
 
 def chain_to(
@@ -125,7 +158,8 @@ def chain_to(
         except BackupDamaged as error:
             failures.append(error)
             continue
-        for doubt in doubts_about(base, bases, name):
+        chain.doubts = list(doubts_about(base, bases, name))
+        for doubt in chain.doubts:
             note(f"warning: {doubt}")
         return chain
     raise failures[0]
@@ -151,38 +185,47 @@ def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
         raise BackupDamaged(f"{point.name} is of another history than backup {manifest.id}")
 
 
-def note_if_later_than_named(destination: BackupDestination, backup: BackupManifest, at_ms: int, note: Note) -> None:
-    """Warn if a backup is later than its time says. `--at` uses the archiver's clock, and the backup's may lag."""
+def why_later_than_named(destination: BackupDestination, backup: BackupManifest, at_ms: int) -> str:
+    """A message if a backup is later than its time says. `--at` uses the archiver's clock, and the backup's may lag."""
     if backup.after is None or backup.origin is None or at_ms == LATEST_MS:
-        return
+        return ""
     try:
         point = point_named(destination, backup.after).read()
     except (BackupDamaged, BackupTooNew, WrongBackupKey):  # as after a prune: no other state is there for that time
-        return
+        return ""
     taken_ms = point.created_ms + backup.log_time_ms - max(each.clock_ms for each in point.segments)
     # A point gets its time after its instant, so `taken_ms` is a little late also if the clocks agree.
     allowed_ms = at_ms + BEHIND_MS_MAX if at_ms == backup.created_ms else at_ms
-    if point.cluster_id == backup.origin.cluster_id and taken_ms > allowed_ms:
-        note(
-            f"warning: the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind the "
-            "clock of the restore points, so it may have later writes; the last restore point before it is "
-            f"{time_text(point.created_ms)}"
-        )
+    if point.cluster_id != backup.origin.cluster_id or taken_ms <= allowed_ms:
+        return ""
+    return (
+        f"the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind the clock of the "
+        "restore points, so it may have later writes; the last restore point before it is "
+        f"{time_text(point.created_ms)}"
+    )
 
 
-def note_if_newest_is_unreadable(destination: BackupDestination, note: Callable[[str], object]) -> None:
+def why_newest_is_left_out(destination: BackupDestination) -> str:
     try:
         destination.finished()
     except (BackupDamaged, BackupTooNew) as error:
-        note(f"warning: the newest backup is left out, and may have a later state: {error}")
+        return f"the newest backup is left out, and may have a later state: {error}"
+    return ""
 
 
-def note_later_points(destination: BackupDestination, backup: BackupManifest, note: Note) -> None:
-    with suppress(BackupError):  # the backup can be restored all the same
+def check_no_later_points(destination: BackupDestination, backup: BackupManifest) -> None:
+    """Raise RestoreRefused if restoring the newest backup would leave out restore points, or that is unknown."""
+    only_backup = f"--id {backup.id} restores the backup alone"
+    try:
         last = TimelineReader(destination).choose(LATEST_MS, backup.id).state
-        if last.point is not None:
-            remark = "which --at latest restores" if last.bases else f"of which {last.problem}"
-            note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, {remark}")
+    except BackupError as error:
+        raise RestoreRefused(f"there may be later restore points than the backup: {error}. {only_backup}") from error
+    if last.point is not None:
+        advice = "--at latest restores them" if last.bases else f"{last.problem}, so choose an earlier one with --at"
+        raise RestoreRefused(
+            f"restore points have changes since the newest backup, up to {time_text(last.created_ms)}: {advice}, and "
+            f"{only_backup}"
+        )
 
 
 class VerifiedPoints(NamedTuple):

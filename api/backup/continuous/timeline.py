@@ -9,7 +9,6 @@ only name states, because clocks can step back. See docs/internals/backup.md.
 from bisect import bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import timedelta
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -20,7 +19,7 @@ from .moments import LATEST_MS, time_text
 from .points import PointId, SeriesHead
 
 EARLY_MS_MAX = 60_000
-"""A restore warns if its state is this much older than the time that was asked for."""
+"""How much older than the time that was asked for a state may be, beyond the interval of its restore points."""
 WHY_UNPROVEN = "the cluster lacked feature level 4, or a command of an earlier version has written them"
 
 
@@ -114,9 +113,6 @@ class Timeline:
         if following is not None and following.hole and state.created_ms != at_ms:
             advice = f"for the last state before it, use --at {time_text(state.created_ms)}"
             raise BackupDamaged(f"{following.hole}; {advice}")
-        if state.created_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
-            early = timedelta(seconds=(at_ms - state.created_ms) // 1000)
-            warnings.append(f"the last state before that time is {early} older, from {time_text(state.created_ms)}")
         return ChosenState(state, following, warnings)
 
     def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
@@ -195,11 +191,11 @@ def is_suspect(base: Base, point: PointId) -> bool:
 
 
 def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterator[str]:
-    """The warnings for a restore of the point from `chosen`, which is the first of `bases` that could be read."""
+    """The doubts about a restore of the point from `chosen`, which is the first of `bases` that could be read."""
     if_copied = "If the source was rolled back to disk snapshots"
     if not chosen.is_proven:
         proven = next((each.manifest.id for each in bases if each.is_proven), None)
-        advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
+        advice = f"restore with --id {proven}" if proven else "restore a backup with --id and without --at"
         why = f"{chosen.series} has lost its head" if chosen.has_lost_head else WHY_UNPROVEN
         yield (
             f"backup {chosen.manifest.id} and the restore points after it are not known to be of one history: {why}. "

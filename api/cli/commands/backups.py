@@ -19,7 +19,7 @@ from ..views import backups as views
 from .records import confirm_or_fail
 
 if TYPE_CHECKING:
-    from ...backup import BackupDestination, BackupEvents
+    from ...backup import BackupDestination, BackupEvents, RestoreOptions
 
 Destination = Annotated[str, argument("DEST", "The backup directory, or s3://BUCKET/PREFIX.")]
 KeyFile = Annotated[
@@ -53,6 +53,9 @@ class CreateFlags(NamedTuple):
     during_restore: Annotated[
         bool, option("--during-restore", "Proceed even if a restore is unfinished. Records may be missing.")
     ] = False
+    no_encryption: Annotated[
+        bool, option("--no-encryption", "Proceed without a key even if the newest backup is encrypted.")
+    ] = False
 
 
 class TtlChoice(StrEnum):
@@ -78,8 +81,14 @@ class RestoreFlags(NamedTuple):
     ] = False
     ttl: Annotated[
         TtlChoice | None,
-        option("--ttl MODE", "`elapsed` counts the time since the backup against TTLs. Default: `remaining`."),
+        option(
+            "--ttl MODE", "`remaining` stops the clock at the backup, so expired records return. Default: `elapsed`."
+        ),
     ] = None
+    with_users: Annotated[
+        bool, option("--with-users", "Add the backup's users, roles and tokens even to the cluster that deleted them.")
+    ] = False
+    no_users: Annotated[bool, option("--no-users", "Do not add the users, roles and tokens of the backup.")] = False
     retry_for: Annotated[
         str, option("--retry-for TIME", "How long to retry while the cluster is overloaded or unavailable.")
     ] = "5m"
@@ -159,7 +168,7 @@ def list_backups(
 
 @group.subcommand(
     "restore",
-    "ringhold backup restore /var/backups/ringhold --ttl elapsed",
+    "ringhold backup restore /var/backups/ringhold",
     "ringhold backup restore /var/backups/ringhold --prefix order/ --only-missing",
     "ringhold backup restore /var/backups/ringhold --at 2026-01-31T14:30:00Z",
     "ringhold backup restore s3://backups/shop --key-file backup.key --prefix order/ --overwrite",
@@ -170,35 +179,19 @@ def restore_backup(
     *,
     flags: RestoreFlags,
     key_file: KeyFile = None,
-    no_users: Annotated[bool, option("--no-users", "Do not add the users, roles and tokens of the backup.")] = False,
     yes: Annotated[bool, option("--yes -y", "With --overwrite, delete without asking.")] = False,
     dry_run: Annotated[bool, option("--dry-run", "Check the backup and the cluster, and change nothing.")] = False,
 ) -> None:
     """Restore a backup into an empty cluster, or into one prefix of a running cluster.
 
     The whole backup is verified before anything changes. The cluster can have any size, engine and number of
-    partitions. The backup's users are added to the existing ones. The exit code is 0 only if every record and index was
-    restored. With `--follow`, the command waits out any cluster outage, and exits with 0 on Ctrl-C or SIGTERM.
+    partitions. The backup's users are added, unless the cluster is the backup's own. If there are later restore points,
+    choose with `--at` or `--id`. The exit code is 0 only if every record, index and quota was restored. With
+    `--follow`, the command waits out any cluster outage, and exits with 0 on Ctrl-C or SIGTERM.
     """
     from ... import backup
 
-    if flags.prefix == "":  # probably a variable that is not set
-        raise UsageError("--prefix is empty; omit it to restore all keys")
-    if flags.to_prefix == "":
-        raise UsageError("--to-prefix is empty; omit it to restore the records under their own keys")
-    wanted = backup.RestoreOptions(
-        backup_id=flags.backup_id,
-        at=None if flags.at is None else moment_of(flags.at),
-        prefix=as_bytes(flags.prefix or ""),
-        to_prefix=as_bytes(flags.to_prefix or ""),
-        overwrite=flags.overwrite,
-        only_missing=flags.only_missing,
-        ttl=None if flags.ttl is None else flags.ttl.value,
-        with_users=not no_users,
-        resume=flags.resume,
-        bytes_per_s_max=flags.bytes_per_s_max,
-        retry_for_s=parse_duration(flags.retry_for).total_seconds(),
-    )
+    wanted = restore_options(flags)
     if flags.follow:
         if dry_run:
             raise UsageError("--follow has no --dry-run; use --at latest in its place")
@@ -225,6 +218,30 @@ def restore_backup(
         raise typer.Exit(ExitCode.FAILURE)
 
 
+def restore_options(flags: RestoreFlags) -> "RestoreOptions":
+    from ...backup import RestoreOptions
+
+    if flags.prefix == "":  # probably a variable that is not set
+        raise UsageError("--prefix is empty; omit it to restore all keys")
+    if flags.to_prefix == "":
+        raise UsageError("--to-prefix is empty; omit it to restore the records under their own keys")
+    if flags.with_users and flags.no_users:
+        raise UsageError("--with-users adds the users that --no-users leaves out: choose one")
+    return RestoreOptions(
+        backup_id=flags.backup_id,
+        at=None if flags.at is None else moment_of(flags.at),
+        prefix=as_bytes(flags.prefix or ""),
+        to_prefix=as_bytes(flags.to_prefix or ""),
+        overwrite=flags.overwrite,
+        only_missing=flags.only_missing,
+        ttl=None if flags.ttl is None else flags.ttl.value,
+        with_users=False if flags.no_users else flags.with_users or None,
+        resume=flags.resume,
+        bytes_per_s_max=flags.bytes_per_s_max,
+        retry_for_s=parse_duration(flags.retry_for).total_seconds(),
+    )
+
+
 @group.subcommand(
     "prune",
     "ringhold backup prune /var/backups/ringhold --keep 7 --dry-run",
@@ -242,7 +259,7 @@ def prune_backups(
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be removed.")] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
-    """Remove old backups, after confirmation. No cluster or key is needed.
+    """Remove old backups, after confirmation. No cluster is needed, and usually no key.
 
     A backup is kept while a retained incremental backup depends on it, and until `prune` has read a newer backup and
     found it intact. Restore points are kept as long as an earlier backup is, and files are kept while a restore reads

@@ -165,7 +165,10 @@ def promote_standby(
     run = backup.plan_promotion if dry_run else backup.promote_standby
     source = backup_errors() if place is None else opened(place, key_file)
     with source as destination, options.connect() as client, shown_events() as events:
-        result = run(client, destination, events, at=moment, force=flags.force, ticket=flags.ticket, wait_s=wait_s)
+        try:
+            result = run(client, destination, events, at=moment, force=flags.force, ticket=flags.ticket, wait_s=wait_s)
+        except backup.PromotionIncomplete as error:
+            result = error.promotion
     if isinstance(result, backup.PromotionPlan):
         options.show(views.promotion_plan_view(result))
         return

@@ -100,6 +100,7 @@ def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
         "expired": counts.expired,
         "vanished": counts.vanished,
         "failed_indexes": list(counts.failed_indexes),
+        "failed_quotas": list(counts.failed_quotas),
     }
     parts = [count_text(counts.records, "record")]
     parts += [f"{counts.indexes} declared {'index' if counts.indexes == 1 else 'indexes'}"] if counts.indexes else []
@@ -114,7 +115,7 @@ def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
     done = "restored" if counts.is_complete else "incompletely restored"
     as_of = "" if plan.position.at_ms is None else f" as of {moment_text(counts.manifest.created_ms)}"
     lines = [f"{done} backup {counts.manifest.id}{as_of}: {', '.join(parts)}{remarks_text(remarks)}"]
-    lines += counts.failed_indexes.values()
+    lines += [*counts.failed_indexes.values(), *counts.failed_quotas]
     lines += ttl_lines(plan, counts.with_ttl)
     lines += [f"added {each}" for each in access_lines(plan)]
     return summary_view(
@@ -141,12 +142,9 @@ def remarks_text(counts: dict[str, int]) -> str:
 
 
 def ttl_lines(plan: "RestorePlan", with_ttl: int) -> list[str]:
-    if not with_ttl:
+    if not with_ttl or plan.selection.ttl == "elapsed":
         return []
-    records = count_text(with_ttl, "record")
-    if plan.selection.ttl == "elapsed":
-        return [f"{records} with a TTL: --ttl elapsed deducts the time since the backup"]
-    return [f"{records} with a TTL as it was in the backup: --ttl elapsed leaves out what has expired since"]
+    return [f"{count_text(with_ttl, 'record')} with a TTL as it was in the backup, because of --ttl remaining"]
 
 
 def access_lines(plan: "RestorePlan") -> list[str]:

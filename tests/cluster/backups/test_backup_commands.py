@@ -84,6 +84,7 @@ def test_a_chain_is_restored_into_another_kind_of_cluster(client, run, target, t
     assert as_json(run, "verify", place, *key)["chain"] == [increment["id"], full["id"]]
     assert client.admin.status().last_backup.name == increment["id"]
 
+    assert "--no-encryption" in run("backup", "create", str(place)).err
     restored = as_json(run, "restore", place, *key, "--endpoints", target.grpc)
     assert (restored["records"], restored["renumbered"], restored["indexes"]) == (RECORDS - 3, 0, 1)
     with Client(target.grpc, timeout=60) as other:
@@ -110,6 +111,8 @@ def test_the_first_format_is_restored_with_its_users(run, target, tmp_path):
         str(FIXTURE / "backups"),
         "--key-file",
         str(FIXTURE / "backup.key"),
+        "--ttl",
+        "remaining",
         "--endpoints",
         target.grpc,
     )

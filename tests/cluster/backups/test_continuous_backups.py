@@ -322,7 +322,7 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
         backup.plan_promotion(pair.target, pair.destination, at=moment(during))
     pair.target.drop_index("by_age")
-    (problem,) = backup.promote_standby(pair.target, None).problems
+    (problem,) = problems_of_promotion(pair.target, None)
     assert "indexes differ from the source" in problem
 
 
@@ -441,7 +441,7 @@ def test_going_back_revives_no_user(pair, admins):
     back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
     back.point()
     back.apply(overwrite=True)
-    (problem,) = backup.promote_standby(old, back.destination).problems
+    (problem,) = problems_of_promotion(old, back.destination)
     assert problem == f"token {of_root.id} is valid here, but no longer in the source: revoke it"
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
 
@@ -473,7 +473,7 @@ def test_problems_beyond_the_limit_are_counted(pair, admins):
     old.admin.change_access(*(User(name, ("admin",)) for name in users))
     new.admin.change_access(*(User(name, ()) for name in users))
     forth.point()
-    *named, rest = backup.promote_standby(new, forth.destination).problems
+    *named, rest = problems_of_promotion(new, forth.destination)
     assert [each.split()[1] for each in named] == users[:-3]
     assert rest == "3 more users, tokens or indexes differ"
 
@@ -635,8 +635,8 @@ def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeyp
     pair.plan(frozen)
     assert pair.notes[-1].startswith("warning: the cluster was frozen at that restore point")
     flip_bit(pair.folder / newest.id / "manifest")
-    backup.plan_restore(pair.target, pair.destination, backup.RestoreOptions(at="latest", overwrite=True), pair.events)
-    assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)
+    with pytest.raises(backup.RestoreRefused, match="the newest backup is left out"):
+        backup.plan_restore(pair.target, pair.destination, backup.RestoreOptions(at="latest", overwrite=True))
 
 
 @pytest.mark.exhaustive
@@ -692,6 +692,12 @@ def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
     assert_same_records(list(pair.source.scan()), pair.target)
 
 
+def problems_of_promotion(client, destination):
+    with pytest.raises(backup.PromotionIncomplete) as caught:
+        backup.promote_standby(client, destination)
+    return caught.value.promotion.problems
+
+
 def stored_state(client):
     return [
         [each.key.hex(), each.value.hex(), each.version, each.ttl_s is not None, entries_in_hex(each)]
@@ -704,7 +710,7 @@ def test_the_first_format_of_points_is_restored(tmp_path, number):
     """Later releases must read these points (P14), so they are never written again."""
     at, records = json.loads((FIXTURE / "expected.json").read_text())[number]
     destination = backup.BackupDestination(FIXTURE / "backups", KEY)
-    options = backup.RestoreOptions(at=datetime.fromisoformat(at))
+    options = backup.RestoreOptions(at=datetime.fromisoformat(at), ttl="remaining")
     with one_node(tmp_path, 2, "sqlite") as node, Client(node.grpc, timeout=60) as client:
         assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
         assert stored_state(client) == records

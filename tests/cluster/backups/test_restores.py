@@ -19,6 +19,7 @@ from ringhold.api.backup import restoring, retrier, selection, workers
 from ringhold.api.backup.contents import ArchivedIndex, ArchivedRecord
 from ringhold.api.client._blocking.backups import BackupCalls
 from ringhold.api.errors import Reason, error_for
+from ringhold.ring.topology import QUOTAS_MAX
 
 pytestmark = pytest.mark.long
 
@@ -133,7 +134,8 @@ def test_a_half_restored_cluster_does_not_pass_for_a_whole_one(node, client, des
             backup.create_backup(client, destination)
     assert len(destination.backups()) == 1
     assert run("backup", "create", str(destination), "--during-restore", "--timeout", "60").code == 0
-    restore("--overwrite", says="this backup may lack records")
+    restore("--overwrite", code=1, says="this backup may lack records")
+    restore("--overwrite", "--id", destination.finished().id, says="this backup may lack records")
     assert client.admin.status().problems == ()
 
 
@@ -374,14 +376,37 @@ def test_elapsed_time_counts_against_ttls_also_after_a_resume(client, destinatio
     def hours():
         return {each.key: each.ttl_s and round(each.ttl_s / 3_600) for each in client.scan()}
 
-    assert b"--ttl elapsed" in run("backup", "restore", str(destination), "--overwrite", "--yes").out
+    before_batch(0, interrupt)
+    restore("--overwrite", "--ttl", "remaining", code=130)
+    restore("--resume")
     assert hours() == {b"lasting": None, b"link": 1, b"session": 5}
     before_batch(0, interrupt)
-    restore("--overwrite", "--ttl", "elapsed", code=130)
+    restore("--overwrite", code=130)
     restore("--resume", "--ttl", "remaining", code=1, says="(--ttl elapsed) is unfinished")
     summary = restore("--resume")
     assert (summary["records"], summary["with_ttl"], summary["expired"]) == (2, 1, 1)
     assert hours() == {b"lasting": None, b"session": 3}
+
+
+def test_a_backup_from_the_future_needs_a_choice_only_if_it_has_ttls(destination, restore, client):
+    handmade_backup(destination, [[archived(b"lasting"), ArchivedRecord(b"link", b"", 1, 1, 10**7)]], age_s=-3_600)
+    restore("--overwrite", code=1, says="--ttl remaining")
+    assert restore("--prefix", "lasting")["records"] == 1
+    assert restore("--overwrite", "--ttl", "remaining")["records"] == client.count() == 2
+
+
+@pytest.mark.exhaustive
+def test_a_refused_quota_is_no_success(client, destination, restore):
+    client.admin.set_quota("r/", 10**9)
+    backup.create_backup(client, destination)
+    client.admin.remove_quota("r/")
+    others = [f"other/{number}/" for number in range(QUOTAS_MAX)]
+    for prefix in others:
+        client.admin.set_quota(prefix, 1)
+    summary = restore("--overwrite", code=1)
+    for prefix in others:
+        client.admin.remove_quota(prefix)
+    assert (len(summary["failed_quotas"]), values(client)) == (1, RECORDS)
 
 
 @pytest.mark.ci_variants("--overwrite")
@@ -445,7 +470,7 @@ def test_neither_ttls_nor_only_missing_hide_a_deletion(client, destination, rest
 def test_records_that_expire_during_a_restore_were_not_deleted(client, destination, restore, before_batch):
     handmade_backup(destination, [[ArchivedRecord(key, b"", 1, 1, 1) for key in RECORDS]], records=40)
     before_batch(3, lambda: wait_until(lambda: not client.count(prefix="r/"), "the first records have expired"))
-    assert restore("--overwrite")["vanished"] == 0
+    assert restore("--overwrite", "--ttl", "remaining")["vanished"] == 0
 
 
 @pytest.mark.exhaustive
@@ -487,6 +512,13 @@ def test_a_program_that_only_unpacks_the_result_overlooks_no_loss(client, destin
     with pytest.raises(backup.RestoreIncomplete, match="somebody has deleted") as caught:
         restore()
     assert caught.value.counts.vanished == 40 - client.count()
+    declare_unique(client)
+    client.set("r/07", RECORDS[b"r/07"])
+    before_batch(0, lambda: client.set("r/new", RECORDS[b"r/07"]))
+    backup.create_backup(client, destination)
+    with pytest.raises(backup.RestoreIncomplete, match="has rejected 1"):
+        restore()
+    client.drop_index("n")
     twins = [ArchivedRecord(key, b'{"n": 1}', 1, 1) for key in (b"r/a", b"r/b")]
     handmade_backup(destination, [twins], indexes=[ArchivedIndex("n", b"r/", ("n",), unique=True)])
     with pytest.raises(backup.RestoreIncomplete, match="'n' has failed: correct its records"):

@@ -137,8 +137,8 @@ def test_a_plan_names_missing_users_and_tokens_that_come_back(pair, admins):
         assert (plan.point_ms, plan.was_frozen, plan.revived_tokens) == (good.created_ms, False, {token: "importer"})
         assert backup.plan_promotion(new, forth.destination).revived_tokens == {}
         assert new.admin.backups.mode() == mode
-    backup.promote_standby(new, forth.destination, forth.events, at=moment(good))
-    assert any(token in each for each in forth.notes)
+    with pytest.raises(backup.PromotionIncomplete, match=f"ringhold token revoke {token}"):
+        backup.promote_standby(new, forth.destination, at=moment(good))
 
 
 def test_readers_of_a_standby_see_neither_earlier_states_nor_false_expiries(pair):

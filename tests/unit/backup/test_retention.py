@@ -1,6 +1,7 @@
 """Which backups `prune` removes, and what `list` says of them."""
 
 import os
+from contextlib import nullcontext
 from datetime import timedelta
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from ringhold.api.backup import (
     BackupKey,
     DestinationFailed,
     InvalidBackupOptions,
+    WrongBackupKey,
     list_backups,
     prunable_backups,
     remove_backups,
@@ -33,7 +35,14 @@ def two_chains(destination):
     """A full backup and an increment, twice; one a day."""
     ids = []
     for number in range(4):
-        ids.append(handmade_backup(destination, parent=ids[-1] if number % 2 else None, age_s=(4 - number) * DAY_S))
+        ids.append(
+            handmade_backup(
+                destination,
+                parent=ids[-1] if number % 2 else None,
+                age_s=(4 - number) * DAY_S,
+                log_time_s=9 * DAY_S - (4 - number) * DAY_S,
+            )
+        )
     return ids
 
 
@@ -48,11 +57,11 @@ def make_unfinished(destination, backup_id):
 
 
 def test_a_kept_increment_keeps_its_parents(tmp_path, destination):
-    """By number and by the age before the newest one, and without the key."""
-    ids = two_chains(BackupDestination(tmp_path, BackupKey(bytes(32))))
+    """By number, also without the key, and by the age before the newest one."""
+    ids = two_chains(writer := BackupDestination(tmp_path, BackupKey(bytes(32))))
     assert [prunable(destination, keep=keep) for keep in (1, 2, 3)] == [ids[:2], ids[:2], []]
-    assert prunable(destination, keep_within=timedelta(days=1.5)) == ids[:2]
-    assert prunable(destination, keep_within=timedelta(days=2.5)) == []
+    assert prunable(writer, keep_within=timedelta(days=1.5)) == ids[:2]
+    assert prunable(writer, keep_within=timedelta(days=2.5)) == []
 
 
 def test_a_running_backup_stays_with_its_parents(tmp_path, destination):
@@ -119,19 +128,16 @@ def test_the_backups_of_another_cluster_stay_unless_told(destination, earlier):
 @pytest.mark.parametrize("origin", [None, BackupOrigin("c")], ids=["0.2.0", "0.3.0"])
 @pytest.mark.parametrize("key", [None, BackupKey(bytes(32))], ids=["plain", "encrypted"])
 def test_a_clock_that_has_jumped_shortens_nothing_for_earlier_versions(tmp_path, destination, key, origin):
-    """Their log time is in the inventory. Without the key that can't be known, so `prune` warns."""
+    """Their log time is in the inventory. Without the key that can't be known, so `prune` is refused."""
     writer = BackupDestination(tmp_path, key)
     ages = [403, 402, 401, 0]
     ids = [
         handmade_backup(writer, age_s=age * DAY_S, log_time_s=day * DAY_S, origin=origin)
         for day, age in enumerate(ages, 1)
     ]
-    notes = []
-    options = {"keep_within": timedelta(days=2.5), "events": BackupEvents(note=notes.append)}
-    assert prunable(writer, **options) == ids[:1]
-    assert not any("warning" in each for each in notes)
-    assert prunable(destination, **options) == ids[: 3 if key else 1]
-    assert any("--key-file" in each for each in notes) == bool(key)
+    assert prunable(writer, keep_within=timedelta(days=2.5)) == ids[:1]
+    with pytest.raises(WrongBackupKey, match="--key-file") if key else nullcontext():
+        assert prunable(destination, keep_within=timedelta(days=2.5)) == ids[:1]
 
 
 def test_a_new_cluster_whose_clock_is_ahead_shortens_nothing(destination):

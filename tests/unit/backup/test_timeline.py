@@ -1,7 +1,7 @@
 """P23: what `list` shows and `verify` passes can be restored, and `prune` keeps what its options and restores need."""
 
 import random
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from copy import deepcopy
 from datetime import timedelta
 from functools import partial
@@ -19,10 +19,10 @@ from ringhold.api import backup
 from ringhold.api.backup import creating, pins, retention
 from ringhold.api.backup.contents import POINT_NAME
 from ringhold.api.backup.continuous import following, pacing, series_writer
-from ringhold.api.backup.continuous.moments import LATEST_MS
+from ringhold.api.backup.continuous.moments import LATEST_MS, parse_moment, time_ms_of
 from ringhold.api.backup.continuous.points import MERGED_CHUNK, PointId
 from ringhold.api.backup.continuous.series import newest_point_after
-from ringhold.api.backup.continuous.states import chain_at
+from ringhold.api.backup.continuous.states import chain_at, check_no_later_points
 from ringhold.api.cli.views.backups import backups_view
 
 KEYS = [b"{k%d}%d" % (tag, number) for tag in (0, 3) for number in range(4)]
@@ -94,9 +94,21 @@ class Site:
                 return command(self.destination(key))
         return command(self.destination(self.keys[0]))
 
+    def open_by_default(self, at_ms=LATEST_MS, backup_id=None):
+        return self.with_some_key(lambda destination: chain_at(destination, at_ms, backup_id, self.notes.append))
+
     def open(self, at_ms=LATEST_MS):
+        """Follows the advice of each refusal that asks to name the state, and adds that refusal to the notes."""
         self.notes.clear()
-        return self.with_some_key(lambda destination: chain_at(destination, at_ms, None, self.notes.append))
+        backup_id = None
+        for _ in ("the time", "the backup"):
+            try:
+                return self.open_by_default(at_ms, backup_id)
+            except backup.RestoreRefused as error:
+                self.notes.append(str(error))
+                *_, option, value = str(error).split()
+            at_ms, backup_id = (time_ms_of(parse_moment(value)), backup_id) if option == "--at" else (at_ms, value)
+        return self.open_by_default(at_ms, backup_id)
 
     def restored(self, at_ms=LATEST_MS):
         return values_in(self.open(at_ms))
@@ -320,7 +332,7 @@ def site(monkeypatch):
 @pytest.mark.parametrize("has_witnesses", [True, False])
 @pytest.mark.parametrize("partitions", [[0], [1], [0, 1]])
 def test_a_backup_of_an_abandoned_history_is_no_base(site, partitions, has_witnesses):
-    """Although markers, revisions and counts fit. Below feature level 4 that can't be known, so the restore warns."""
+    """Although markers, revisions and counts fit. Below feature level 4 that can't be known, so it is refused."""
     site.source.has_witnesses = has_witnesses
     copy = deepcopy(site.source.disks)
     for key in KEYS:
@@ -329,6 +341,8 @@ def test_a_backup_of_an_abandoned_history_is_no_base(site, partitions, has_witne
     for number in partitions:
         site.source.disks[number] = copy[number]
     site.point(*[min(disk.rows) for disk in copy] * 20)
+    with nullcontext() if has_witnesses else pytest.raises(backup.RestoreRefused, match="add --id"):
+        site.open_by_default()
     assert (site.restored() == site.source.values()) == has_witnesses
     assert any(f"--id {site.first.base}" in each for each in site.notes) != has_witnesses
 
@@ -407,7 +421,8 @@ def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, beh
     site.ahead_ms["create"] = -behind_ms
     site.create()
     site.point()
-    assert (site.restored(before_mistake_ms) == good) != any("later writes" in each for each in site.notes)
+    with pytest.raises(backup.RestoreRefused, match="later writes") if behind_ms else nullcontext():
+        assert values_in(site.open_by_default(before_mistake_ms)) == good
     site.open(before_mistake_ms + 1_000)
     assert not site.notes
 
@@ -434,6 +449,56 @@ def test_one_wrong_clock_for_all_shortens_nothing(site, ahead_ms):
     del site.store.now_s
     assert a_day_passes() == []
     assert site.first.base in [each for _ in range(4) for each in a_day_passes()]
+
+
+def test_a_state_from_long_before_the_time_must_be_named(site):
+    site.open_by_default(site.first.created_ms + 65_000)
+    with pytest.raises(backup.RestoreRefused, match="0:01:15 older"):
+        site.open_by_default(site.first.created_ms + 75_000)
+    assert site.open(site.first.created_ms + 75_000).point_name == site.first.name
+
+
+def test_an_earlier_state_stands_in_for_a_damaged_backup_only_if_it_is_named(site):
+    second = site.point(*KEYS)
+    site.store.write(f"{site.create().id}/manifest", b"rot")
+    assert site.open_by_default(second.created_ms - 1).point_name == site.first.name
+    with pytest.raises(backup.RestoreRefused, match="the newest backup is left out"):
+        site.open_by_default()
+    assert site.open().point_name == second.name
+
+
+def test_only_restore_points_after_the_newest_backup_need_a_choice(site):
+    destination, newest = site.destination(site.keys[0]), site.create()
+    check_no_later_points(destination, newest)
+    site.point(*KEYS)
+    with pytest.raises(backup.RestoreRefused, match=f"--at latest restores them, and --id {newest.id}"):
+        check_no_later_points(destination, newest)
+
+
+@pytest.mark.parametrize("options", [{}, {"incremental": True}, {"resume": True}])
+def test_encryption_ends_only_if_that_is_asked_for(site, options):
+    """Afterwards the schedule and the archiver need no option."""
+    with pytest.raises(backup.InvalidBackupOptions, match="takes no key"):
+        site.create(no_encryption=True, **options)
+    site.keys.append(None)
+    site.restart_archiver()
+    before = dict(site.store.contents)
+    for command in (partial(site.create, **options), site.point):
+        with pytest.raises(backup.WrongBackupKey, match="--no-encryption"):
+            command()
+    assert site.store.contents == before
+    assert not site.create(no_encryption=True, **options).encrypted
+    site.create(**options)
+    site.point(*KEYS)
+    assert site.restored() == site.source.values()
+
+
+@pytest.mark.parametrize("lost", ["manifest", "inventory"])
+def test_damage_does_not_end_encryption(site, lost):
+    site.store.write(f"{site.create().id}/{lost}", b"rot")
+    site.keys.append(None)
+    with pytest.raises(backup.WrongBackupKey):
+        site.create()
 
 
 def test_a_clock_that_jumps_ahead_ends_no_pin(site):
