@@ -34,6 +34,9 @@ Serialized = tuple[str, bytes]
 TaskWrites = dict[int, tuple[str, str, Serialized]]
 """The content of a task's record: the path of the task, the channel and the value, by the number of each write."""
 
+TRIGGER_CHANNELS = ("__start__", "__pregel_tasks", "branch:to:", "join:")
+"""How the names of LangGraph's own channels begin. They start tasks, are often empty, and are never replayed."""
+
 
 class RingholdSaver(BaseCheckpointSaver[str]):
     """Keeps the checkpoints of graphs under `prefix`. It serves `invoke` and `ainvoke`, and never closes `client`.
@@ -251,12 +254,22 @@ class RingholdSaver(BaseCheckpointSaver[str]):
 
     def _oldest_needed(self, saved: SavedCheckpoint) -> Address:
         """The oldest ancestor to keep. LangGraph rebuilds a DeltaChannel by replaying the writes since its snapshot."""
-        deltas: set[str] = set()
-        if (latest := self._tuple_of(saved)) is not None:
-            written = latest.checkpoint["channel_versions"].keys() - latest.checkpoint["channel_values"].keys()
-            deltas = written.intersection(latest.metadata.get("counters_since_delta_snapshot") or ())
+        latest = self._tuple_of(saved)
+        deltas = set() if latest is None else replayed_channels(latest)
         needed = [saved.head.address.id, *(each.checkpoint["id"] for each, _ in self._back_to_seeds(saved, deltas))]
         return msgspec.structs.replace(saved.head.address, id=min(needed))
+
+
+def replayed_channels(latest: CheckpointTuple) -> set[str]:
+    """The channels that LangGraph may rebuild from the ancestors of a checkpoint. Only a graph knows their kinds.
+
+    The steps of a run count all DeltaChannels in their metadata. Other checkpoints, such as those of `update_state`,
+    can omit the counters. Then any channel of the application that has no value may be one.
+    """
+    without_value = latest.checkpoint["channel_versions"].keys() - latest.checkpoint["channel_values"].keys()
+    if latest.metadata.get("source") == "loop":
+        return without_value.intersection(latest.metadata.get("counters_since_delta_snapshot") or ())
+    return {each for each in without_value if not each.startswith(TRIGGER_CHANNELS)}
 
 
 def scope_of(config: RunnableConfig) -> tuple[str, str]:

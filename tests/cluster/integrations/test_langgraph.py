@@ -121,9 +121,33 @@ def test_resuming_reads_only_the_latest_checkpoint(ringhold_cluster, saver_of):
         assert ids(saver.list(config())) == ["29", "28", "27", "26"]
         history = {"seed": "snapshot", "writes": [("task", "log", step) for step in (26, 27, 28)]}
         assert saver.get_delta_channel_history(config=config(), channels=["log"]) == {"log": history}
-        put(saver, parent, "30")
+        put(saver, parent, "30", source="loop")
         saver.prune(["t"])
         assert [each.pending_writes for each in saver.list(config())] == [[("task", "log", 30)]]
+
+
+@pytest.mark.parametrize(
+    ("source", "counters", "kept"),
+    [
+        ("loop", {"log": (1, 1)}, "321"),
+        ("loop", None, "3"),
+        ("update", None, "321"),
+        ("update", {"other": (1, 1)}, "321"),
+        ("input", None, "321"),
+        ("fork", None, "321"),
+    ],
+)
+def test_pruning_trusts_only_the_counters_of_a_step(ringhold_client, saver_of, source, counters, kept):
+    """LangGraph 1.2.0 omits them in `update_state`. An empty trigger of a task keeps no checkpoint."""
+    saver, parent = saver_of(ringhold_client), config()
+    for name, values in (("0", {}), ("1", {"log": "snapshot"}), ("2", {})):
+        parent = put(saver, parent, name, values)
+    latest = {"v": 4, "id": "3", "channel_values": {}, "channel_versions": {"log": 1, "branch:to:echo": 1}}
+    saver.put(
+        parent, latest, {"source": source} | ({"counters_since_delta_snapshot": counters} if counters else {}), {}
+    )
+    saver.prune(["t"])
+    assert ids(saver.list(config())) == list(kept)
 
 
 @pytest.mark.parametrize("sorted_keys_max", [3, 1_000])
