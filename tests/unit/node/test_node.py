@@ -145,6 +145,25 @@ async def test_a_stop_at_any_moment_of_the_start_is_clean() -> None:
         assert world.failures == []
 
 
+@pytest.mark.long
+@virtual_time
+async def test_a_stop_that_is_cancelled_at_any_moment_ends_all_loops() -> None:
+    """The drain's deadline cancels it, and a loop that still ran would then use the closed engine."""
+    for turns in range(1, 1_000):
+        world = World()
+        node = world.node("a", MemoryEngine())
+        await node.start()
+        await eventually(lambda: node.is_ready)  # noqa: B023 - awaited in the same iteration
+        stopping = asyncio.create_task(node.stop())
+        await run_ready_tasks(turns)
+        was_running = stopping.cancel()
+        await asyncio.wait([stopping])
+        assert (tasks_left(), world.failures) == (set(), [])
+        if not was_running:
+            return
+    pytest.fail("the stop has never ended by itself")
+
+
 @virtual_time
 async def test_a_stop_while_a_node_waits_for_others_is_clean() -> None:
     """The node has not joined a cluster yet, and names the reason in its errors."""
