@@ -5,6 +5,7 @@ They add their operations to the history. A result that no client may ever see i
 
 import asyncio
 import random
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
@@ -56,8 +57,8 @@ STALE_QUERY_CHANCE = 0.2
 RESOLVE_CHANCE = 0.7
 RESOLVE_LATE_CHANCE = 0.25
 
-PAGES_MAX = 150
-"""More pages than all keys together can fill."""
+PAGES_PER_TOKEN_MAX = 10
+"""A page may end where it began, for example because its time is over."""
 
 TOKEN_HEADER_BYTES = 9
 TOKEN_CHECKSUM_BYTES = 8
@@ -343,7 +344,8 @@ class WorkloadClient:
             page_size=query.limit,
             consistency=consistency,
         )
-        for _ in range(PAGES_MAX):
+        progress = PageProgress()
+        while progress.is_advancing(pages):
             page = await self._page(query, pages)
             if page is None:
                 return
@@ -352,7 +354,7 @@ class WorkloadClient:
                 return
             if self._rng.random() < 0.3:
                 await asyncio.sleep(self._rng.expovariate(1 / self._settings.pause_s))
-        self._history.add_violation(f"{query} has more than {PAGES_MAX} pages")
+        self._history.add_violation(f"{query} does not advance beyond {resume_position(pages)}")
 
     async def _page(self, query: Query, pages: Pages) -> Page | None:
         after, invoked = resume_position(pages), self._now
@@ -498,6 +500,19 @@ def resume_position(pages: Pages) -> Pair | None:
     """The position after which the next page starts, as stored in the page token."""
     token = pages._query.page_token
     return split_pair(token[TOKEN_HEADER_BYTES:-TOKEN_CHECKSUM_BYTES]) if token else None
+
+
+class PageProgress:
+    """Finds a query that never ends. Its number of pages has no limit, because writers can add matches ahead of it."""
+
+    def __init__(self) -> None:
+        self._tokens: Counter[bytes] = Counter()
+
+    def is_advancing(self, pages: Pages) -> bool:
+        """Call it before each page. False if too many pages have begun at the same token."""
+        token = pages._query.page_token
+        self._tokens[token] += 1
+        return self._tokens[token] <= PAGES_PER_TOKEN_MAX
 
 
 def page_match(match: Match) -> PageMatch:
