@@ -17,6 +17,7 @@ import boto3
 from botocore import exceptions
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
+from botocore.retries.standard import RetryContext, ThrottledRetryableChecker, TransientRetryableChecker
 from botocore.session import get_session
 from botocore.utils import parse_timestamp
 from urllib3.exceptions import HTTPError
@@ -44,6 +45,8 @@ PATIENCE_S = 120.0
 REMOVED_AT_ONCE_MAX = 1000
 """The limit of S3."""
 
+READ_BYTES_MAX = 1 << 20
+
 FIRST_PAUSE_S = 0.25
 PAUSE_S_MAX = 8.0
 
@@ -53,6 +56,9 @@ rot would while another object could be read. For a while, a bad network looks t
 
 FAILURES = (BotoCoreError, ClientError, HTTPError)
 """While it reads a body, boto3 lets some errors of urllib3 pass, such as those of TLS."""
+
+CREDENTIAL_FAILURES = (OSError, RuntimeError)
+"""boto3 raises these for a missing program or token file of a provider, and for credentials that have expired."""
 
 BROKEN_DOWNLOADS = (exceptions.ResponseStreamingError, exceptions.IncompleteReadError, HTTPError)
 PASSING_STATUSES = (408, 429, 500, 502, 503, 504)
@@ -74,8 +80,8 @@ class S3Store:
             session = get_session()
             session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
             self._client = boto3.session.Session(botocore_session=session).client("s3", config=CONFIG)
-        except (BotoCoreError, ValueError) as error:
-            raise DestinationFailed(f"can't use {self}: {error}") from error
+        except (BotoCoreError, ValueError, *CREDENTIAL_FAILURES) as error:
+            raise DestinationFailed(f"can't use {self}: {explained(error)}") from error
 
     def __str__(self) -> str:
         return f"s3://{self._bucket}/{self._prefix}".removesuffix("/")
@@ -144,8 +150,11 @@ class S3Store:
             if len(batch) > 1 and self._repeated("remove", folder, partial(self._removes_at_once, batch)):
                 continue
             for key in batch:
-                request = partial(self._client.delete_object, Bucket=self._bucket, Key=key)
-                self._repeated("remove", key.removeprefix(self._prefix), request)
+                self._repeated("remove", key.removeprefix(self._prefix), partial(self._remove_object, key))
+
+    def _remove_object(self, key: str) -> None:
+        with suppress(self._client.exceptions.NoSuchKey):  # AWS answers 204 for it, but Google Cloud Storage 404
+            self._client.delete_object(Bucket=self._bucket, Key=key)
 
     def _removes_at_once(self, keys: list[str]) -> bool:
         """Try a bulk delete, which some servers lack. After False, single requests succeed or tell what is wrong."""
@@ -163,8 +172,11 @@ class S3Store:
         except self._client.exceptions.NoSuchKey:
             return None
         with closing(answer["Body"]) as body:
-            # Only a read to the end tells a broken connection from a short object.
-            return bytes(body.read() if answer["ContentLength"] <= bytes_max else body.read(bytes_max))
+            # Only an empty read tells a broken connection from a short object. A reply need not give its length.
+            content = bytearray()
+            while len(content) < bytes_max and (part := body.read(min(READ_BYTES_MAX, bytes_max - len(content)))):
+                content += part
+            return bytes(content)
 
     def _delivers_other_than(self, name: str) -> bool:
         """Whether the server delivers another object of the same backup."""
@@ -199,7 +211,7 @@ class S3Store:
         while True:
             try:
                 result = request()
-            except FAILURES as error:
+            except (*FAILURES, *CREDENTIAL_FAILURES) as error:
                 self._has_answered |= isinstance(error, ClientError)
                 problem = f"can't {verb} {self}/{name}: {explained(error)}"
                 # A server that has never answered probably has another address, which the user should learn at once.
@@ -234,7 +246,11 @@ def code_of(error: BaseException | None) -> str | None:
 def may_pass(error: Exception) -> bool:
     if isinstance(error, ClientError):
         status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-        return status in PASSING_STATUSES or code_of(error) == "RequestTimeout"
+        context = RetryContext(attempt_number=1, parsed_response=error.response)
+        checkers = (TransientRetryableChecker(), ThrottledRetryableChecker())
+        return status in PASSING_STATUSES or any(each.is_retryable(context) for each in checkers)
+    if isinstance(error, exceptions.CredentialRetrievalError):  # the service that renews them is out of reach
+        return True
     return isinstance(error, (exceptions.ConnectionError, exceptions.HTTPClientError, *BROKEN_DOWNLOADS))
 
 
@@ -248,4 +264,6 @@ def explained(error: Exception) -> str:
         return "there are no credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE"
     if isinstance(error, ClientError) and error.operation_name == "PutObject" and code_of(error) in CHECKSUM_REFUSALS:
         return f"{error}; if the server rejects checksums, set AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
+    if isinstance(error, CREDENTIAL_FAILURES) and not isinstance(error, FAILURES):
+        return f"{error}; check the AWS credentials"
     return str(error)

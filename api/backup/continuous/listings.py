@@ -81,7 +81,7 @@ class TimelineReader:
     def read_marker(self, point: PointId) -> None:
         """Read a restore point's marker, which places backups that no head names more exactly than their times do."""
         if point not in self._markers:
-            with suppress(BackupDamaged, WrongBackupKey):  # raised again if the point is needed
+            with suppress(BackupDamaged, FileInArchive, WrongBackupKey):  # raised again if the point is needed
                 self._markers[point] = point_named(self.destination, point.name).read().marker
                 self.timeline = self.timeline_with(self._backups)
 
@@ -130,7 +130,7 @@ class TimelineReader:
     def _unlisted(self, series_id: str) -> Series:
         try:
             return Series(id=series_id, head=series_named(self.destination, series_id).head(), is_listed=False)
-        except (BackupDamaged, BackupTooNew) as error:
+        except (BackupDamaged, BackupTooNew, FileInArchive) as error:  # later series can be used without it
             return Series(id=series_id, head=None, problem=str(error), is_listed=False)
 
     def _listed(self, series_id: str) -> Series:
@@ -155,7 +155,8 @@ class TimelineReader:
 
     def _head_from(self, points: Sequence[PointId]) -> SeriesHead | None:
         for first in points[:1]:
-            with suppress(BackupDamaged, BackupTooNew, WrongBackupKey):  # the problem of the head is reported
+            # The problem of the head is reported.
+            with suppress(BackupDamaged, BackupTooNew, FileInArchive, WrongBackupKey):
                 point = point_named(self.destination, first.name).read()
                 return SeriesHead(point.cluster_id, point.base, point.journal, point.previous, point.since)
         return None

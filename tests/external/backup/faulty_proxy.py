@@ -7,6 +7,8 @@ from threading import Thread
 
 BREAK_OFF = "break off"
 HANG_UP = "hang up"
+CHUNKED = "chunked"
+"""No fault: the reply has chunks instead of a length."""
 
 
 class Forwarder(BaseHTTPRequestHandler):
@@ -30,6 +32,11 @@ class Forwarder(BaseHTTPRequestHandler):
             connection.request(self.command, self.path, body, dict(self.headers))  # the signature covers Host
             response = connection.getresponse()
             content = response.read()
+        if fault == CHUNKED:
+            headers = [each for each in response.getheaders() if each[0] != "Content-Length"]
+            chunks = b"%x\r\n%b\r\n0\r\n\r\n" % (len(content), content) if content else b"0\r\n\r\n"
+            self.answer(response.status, [*headers, ("Transfer-Encoding", "chunked")], chunks)
+            return
         self.answer(response.status, response.getheaders(), content[: len(content) // 2] if fault else content)
 
     do_GET = do_PUT = do_POST = do_DELETE = forward  # noqa: N815
@@ -44,7 +51,7 @@ class Forwarder(BaseHTTPRequestHandler):
 
 @contextmanager
 def faulty_proxy(url, fault_for):
-    """Yields its URL. `fault_for` gets each request, and returns None, BREAK_OFF, HANG_UP, or a status and a code."""
+    """Yields its URL. `fault_for` gets each request, and returns None, a constant above, or a status and a code."""
     with ThreadingHTTPServer(("127.0.0.1", 0), Forwarder) as server:
         server.target = url.removeprefix("http://")
         server.fault_for = fault_for

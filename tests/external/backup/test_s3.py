@@ -18,7 +18,7 @@ from uuid import uuid4
 
 import boto3
 import pytest
-from external.backup.faulty_proxy import BREAK_OFF, HANG_UP, faulty_proxy
+from external.backup.faulty_proxy import BREAK_OFF, CHUNKED, HANG_UP, faulty_proxy
 from support.backups import assert_same_records, fill, flip_bit, index_contents
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes, wait_until
@@ -306,6 +306,50 @@ def test_an_older_backup_does_not_stand_in_for_an_archived_one(bucket, run, succ
     assert newest.id in json.dumps(succeed("restore", "--at", "latest", *options))
 
 
+def test_a_reply_needs_no_length(bucket, succeed, spoil):
+    made = succeed("create")
+    spoil(lambda request: CHUNKED if request.command == "GET" else None)
+    assert succeed("verify")["chain"] == [made["id"]]
+    store = open_store(bucket)
+    store.write("a/b", b"12345")
+    assert [store.read("a/b", bytes_max) for bytes_max in (3, 5, 9)] == [b"123", b"12345", b"12345"]
+
+
+def test_a_missing_object_counts_as_removed(bucket, spoil):
+    """Google Cloud Storage answers 404 for it. A missing bucket is still an error."""
+    spoil(lambda _request: (404, "NoSuchKey"))
+    open_store(bucket).remove("a", ["b", "c"])
+    spoil(lambda _request: (404, "NoSuchBucket"))
+    with pytest.raises(backup.DestinationFailed, match="NoSuchBucket"):
+        open_store(bucket).remove("a", ["b"])
+
+
+@pytest.mark.usefixtures("short_pauses")
+@pytest.mark.parametrize("code", ["PriorRequestNotComplete", "RequestTimeout", "Throttling", "RequestLimitExceeded"])
+def test_what_botocore_calls_temporary_is_repeated(bucket, spoil, code):
+    faults = iter([(400, code)] * 3)
+    spoil(lambda _request: next(faults, None))
+    open_store(bucket).write("a/b", b"content")
+    assert open_store(bucket).read("a/b", 9) == b"content"
+
+
+@pytest.mark.parametrize("problem", ["expired", "no program", "no token file"])
+def test_bad_credentials_are_a_failure_of_the_destination(bucket, monkeypatch, tmp_path, problem):
+    """boto3 raises built-in exceptions for these."""
+    if problem == "expired":
+        monkeypatch.setenv("AWS_CREDENTIAL_EXPIRATION", "2020-01-01T00:00:00Z")
+    else:
+        monkeypatch.delenv("AWS_ACCESS_KEY_ID")
+    if problem == "no program":
+        (tmp_path / "config").write_text(f"[default]\ncredential_process = {tmp_path / 'missing'}\n")
+        monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    if problem == "no token file":
+        monkeypatch.setenv("AWS_ROLE_ARN", "arn:aws:iam::000000000000:role/any")
+        monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(tmp_path / "missing"))
+    with pytest.raises(backup.DestinationFailed, match="check the AWS credentials"):
+        open_store(bucket).folders()
+
+
 def test_a_new_key_leads_to_a_full_backup(succeed, tmp_path):
     """The old one still opens the old backup."""
     made = {}
@@ -436,6 +480,31 @@ def kill(process):
     assert process.poll() is None
     process.kill()
     process.wait()
+
+
+def test_an_archived_series_blocks_only_its_own_points(bucket, clusters, start, run, succeed, spoil):
+    """A later full backup and its restore points are verified, restored and continued."""
+    (old, source), (new, target) = clusters
+
+    def follow_briefly():
+        archiver = start("follow", old, "--every", "300ms")
+        source.increment("rounds")
+        moment = time_text(wait_for_point(source))
+        kill(archiver)
+        return moment
+
+    early = follow_briefly()
+    destination = backup.BackupDestination(bucket)
+    archived = [each.id for each in (*backup.list_backups(destination), *backup.list_series(destination))]
+    succeed("create", "--endpoints", old.grpc)
+    follow_briefly()
+    spoil(archiving(archived, ""))
+    succeed("verify")
+    follow_briefly()
+    succeed("restore", "--at", "latest", "--endpoints", new.grpc)
+    assert_same_records(list(source.scan()), target, with_versions=False)
+    refused = run("backup", "restore", bucket, "--at", early, "--overwrite", "--dry-run", "--endpoints", new.grpc)
+    assert (refused.code, "lifecycle rule" in refused.err) == (1, True), refused.err
 
 
 def test_points_of_killed_archivers_are_restored_and_pruned(minio, bucket, clusters, start, run, succeed, monkeypatch):
