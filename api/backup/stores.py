@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from .._internal.host.durability import make_directory, sync_directory, write_durably
+from .._internal.host.durability import make_directory, sync_directory_if_supported, write_durably
 from .errors import BackupDamaged, DestinationFailed
 
 
@@ -108,8 +108,8 @@ class FolderStore:
         path = self._path / name
         self._refuse_link(name.partition("/")[0])
         with failing_as("write", path):
-            make_directory(path.parent)
-            write_durably(path, content)
+            make_directory(path.parent, sync_directory_if_supported)
+            write_durably(path, content, sync_directory_if_supported)
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
         path = self._path / folder
@@ -117,7 +117,7 @@ class FolderStore:
         with failing_as("remove files in", path), suppress(FileNotFoundError):
             for name in names:
                 (path / name).unlink(missing_ok=True)
-            sync_directory(path)
+            sync_directory_if_supported(path)
             if not any(path.iterdir()):
                 path.rmdir()
 

@@ -7,7 +7,7 @@ from typing import Annotated, Generic, TypeVar
 import msgspec
 
 from ...ring.hashing import PARTITIONS_MAX
-from .._internal.host.durability import write_durably
+from .._internal.host.durability import sync_directory_if_supported, write_durably
 from ..limits import MIB
 from .errors import BulkError, InvalidOptions
 
@@ -81,7 +81,7 @@ class CheckpointFile(Generic[Position]):
 
     def save(self, position: Position) -> None:
         """Replace the position, atomically and durably. Raises OSError."""
-        write_durably(self.path, msgspec.json.encode(Checkpoint(self._task, position)))
+        write_durably(self.path, msgspec.json.encode(Checkpoint(self._task, position)), sync_directory_if_supported)
 
     def remove(self) -> None:
         """Remove the file if it exists. Raises OSError."""

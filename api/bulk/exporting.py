@@ -10,7 +10,7 @@ from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
 from .._internal.arguments import Text, to_bytes
 from .._internal.host import system
-from .._internal.host.durability import sync_directory
+from .._internal.host.durability import sync_directory_if_supported
 from .._internal.keys import prefix_end
 from ..client import Client, Record
 from ..errors import Reason, RingholdError
@@ -251,7 +251,7 @@ class ExportFile:
         self._is_finished = True
         if complete != self._partial_path:
             self._partial_path.unlink()
-        sync_directory(self._path.parent)
+        sync_directory_if_supported(self._path.parent)
 
 
 def sync(file: BinaryIO) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from .._internal.documents.json_forms import parse_token, token_text
-from .._internal.host.durability import write_durably
+from .._internal.host.durability import sync_directory_if_supported, write_durably
 from .._internal.wire.watch_token import decode_watch_token
 from ..client import Change, Watch
 from ..client._transport.contexts import FILE_BYTES_MAX, read_text
@@ -94,6 +94,6 @@ def save_token(file: Path | None, token: bytes) -> None:
     if file is None or not token:  # a watch has none until it has passed the present records
         return
     try:
-        write_durably(file, f"{token_text(token)}\n".encode())
+        write_durably(file, f"{token_text(token)}\n".encode(), sync_directory_if_supported)
     except OSError as error:
         raise CommandFailed(f"can't write {file}: {error.strerror}") from error

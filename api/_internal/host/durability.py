@@ -1,6 +1,8 @@
 """Writes files and creates directories so that they survive a power loss."""
 
+import errno
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 from . import system
@@ -10,7 +12,26 @@ FILE_MODE = 0o600
 """Only the user who has written the data may read it."""
 
 
-def write_durably(path: Path, content: bytes) -> None:
+def sync_file(path: Path) -> None:
+    """Make a file durable that was written by other code."""
+    system.sync_path(path)
+
+
+def sync_directory(path: Path) -> None:
+    """Make the names in a directory durable: creating or renaming a file changes its directory, not the file."""
+    sync_file(path)
+
+
+def sync_directory_if_supported(path: Path) -> None:
+    """For backups and exports, which may lie on a share that can sync only files. A node's data must not use it."""
+    try:
+        sync_directory(path)
+    except OSError as error:
+        if error.errno not in (errno.EINVAL, errno.ENOTSUP):
+            raise
+
+
+def write_durably(path: Path, content: bytes, sync_names: Callable[[Path], None] = sync_directory) -> None:
     """Replace a file atomically and durably: after a crash it has either the old or the new content."""
     fresh = path.with_name(path.name + ".new")
     with open(fresh, "wb", opener=lambda name, flags: os.open(name, flags | system.NO_FOLLOW, FILE_MODE)) as file:
@@ -18,7 +39,7 @@ def write_durably(path: Path, content: bytes) -> None:
         file.flush()
         system.sync(file.fileno())
     fresh.replace(path)
-    sync_directory(path.parent)
+    sync_names(path.parent)
 
 
 def open_for_locking(path: Path, flags: int = 0) -> int:
@@ -30,20 +51,10 @@ def open_for_locking(path: Path, flags: int = 0) -> int:
     return os.open(path, flags & ~(os.O_CREAT | os.O_EXCL))
 
 
-def make_directory(path: Path) -> None:
+def make_directory(path: Path, sync_names: Callable[[Path], None] = sync_directory) -> None:
     """Create a directory and its missing parents, durably. Only this user can read a new directory."""
     if path.is_dir():
         return
-    make_directory(path.parent)
+    make_directory(path.parent, sync_names)
     path.mkdir(DIRECTORY_MODE, exist_ok=True)
-    sync_directory(path.parent)
-
-
-def sync_file(path: Path) -> None:
-    """Make a file durable that was written by other code."""
-    system.sync_path(path)
-
-
-def sync_directory(path: Path) -> None:
-    """Make the names in a directory durable: creating or renaming a file changes its directory, not the file."""
-    sync_file(path)
+    sync_names(path.parent)
