@@ -21,6 +21,17 @@ def stop_signals() -> list[signal.Signals]:
     return [signal.SIGTERM, signal.SIGINT, *([] if is_immune else [signal.SIGHUP])]
 
 
+def ignore_hangup_without_terminal() -> None:
+    """Without a terminal that could close, SIGHUP is a request to reload, and no service manager would undo a stop.
+
+    Call this at the start: when a terminal closes, it is gone before its signal arrives.
+    """
+    try:
+        os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NONBLOCK))
+    except OSError:
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)
+
+
 def exit_on_signals(code: int) -> None:
     """From now on, exit immediately with `code` when a signal arrives: there is nothing to drain."""
 
@@ -39,6 +50,8 @@ def prepare_for_signals(arguments: Sequence[str]) -> None:
     here instead of being lost.
     """
     command = next((word for word in arguments if not word.startswith("-")), None)
+    if command in ("serve", "dev") and IS_POSIX:
+        ignore_hangup_without_terminal()
     if command == "serve" and IS_POSIX:
         exit_on_signals(0)
     elif os.getpid() == 1:

@@ -32,8 +32,8 @@ def serve(
 ) -> None:
     """Run a node.
 
-    The node runs until SIGTERM, SIGHUP or Ctrl-C and finishes running requests before it exits. It uses one core;
-    `--processes` runs several nodes.
+    The node runs until SIGTERM, Ctrl-C or the end of its terminal, and finishes running requests before it exits. It
+    uses one core; `--processes` runs several nodes.
 
     Every option can also be set by an environment variable (`RINGHOLD_DATA_DIR`) or in the config file (`data_dir`).
     Options take precedence over variables, and variables over the file.

@@ -127,7 +127,7 @@ def test_a_single_node_grows_and_shrinks(tmp_path: Path) -> None:
         os.kill(pids_of(a, 2)[0], signal.SIGKILL)
         wait_until(lambda: a.http_status("/health/caught-up") == 503, "the first process misses the second")
         wait_until(lambda: a.http_status("/health/caught-up") == 200, "the second process is back")
-        a.signal(signal.SIGHUP)
+        a.signal(signal.SIGINT)
         assert a.wait() == 0
 
         set_processes(a, 2)

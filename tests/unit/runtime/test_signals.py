@@ -1,6 +1,7 @@
 """Processes handle signals correctly at any time: during the start, as process 1, and under nohup."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -10,7 +11,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from support.nodes import wait_until
+from support.nodes import node_processes, running_nodes, wait_until
 from support.skips import skip_without
 
 from ringhold.node.process.stopping import install_signal_handlers
@@ -72,13 +73,38 @@ def test_signal_handlers_are_installed_first() -> None:
 
 @pytest.mark.long
 @pytest.mark.ci_variants("15")
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signal_during_the_start(number: signal.Signals, tmp_path: Path) -> None:
     """A node that is reading its settings exits immediately with code 0."""
     settings = tmp_path / "settings.toml"
     with held(settings, *ringhold("serve", "--config", str(settings))) as node:
         signal_until_ended(node, number, node)
         assert (node.returncode, node.communicate()[1]) == (0, b"")
+
+
+@pytest.mark.long
+def test_hangup_without_a_terminal_is_ignored(tmp_path: Path) -> None:
+    """A service manager sends it to reload the settings, and would leave the node down."""
+    (node,) = node_processes(tmp_path, 1, ["--partitions", "1"])
+    node.command_prefix = [sys.executable, "-c", "import os, sys; os.setsid(); os.execv(sys.argv[1], sys.argv[1:])"]
+    with running_nodes([node]):
+        node.signal(signal.SIGHUP)
+        assert node.is_ready()
+        assert node.terminate() == 0
+    assert re.findall(r"signal_received.* signal=(\w+)", node.output) == ["SIGTERM"]
+
+
+@pytest.mark.long
+def test_a_closed_terminal_stops_a_node(tmp_path: Path) -> None:
+    """The node drains, although its terminal is already gone when the signal arrives."""
+    (node,) = node_processes(tmp_path, 1, ["--partitions", "1"])
+    ours, theirs = os.openpty()
+    attach = "import os, sys; os.setsid(); os.open(sys.argv[1], os.O_RDWR); os.execv(sys.argv[2], sys.argv[2:])"
+    node.command_prefix = [sys.executable, "-c", attach, os.ttyname(theirs)]
+    with open(theirs, "rb"), open(ours, "rb") as terminal, running_nodes([node]):
+        terminal.close()
+        assert node.wait() == 0
+    assert "signal=SIGHUP" in node.output
 
 
 @pytest.mark.long
