@@ -13,7 +13,7 @@ from typing import Literal
 from msgspec import UNSET, UnsetType
 
 from .access import AccessOperation, AccessRules
-from .node import NodeDescriptor
+from .node import NodeDescriptor, first_process_name
 from .placement import ELIGIBLE_STATES, place, place_system_voters
 from .topology import (
     REPLICATION_FACTOR_MAX,
@@ -125,6 +125,34 @@ def decommission(topology: Topology, node_id: str) -> Topology:
     if node.state is NodeState.LEAVING:
         return topology
     return _with_placement(topology, [replace(node, state=NodeState.LEAVING)])
+
+
+def check_copies_remain(before: Topology, after: Topology) -> None:
+    """Checks that a decommission costs no copy that the replication factor asks for. Raises TopologyChangeRefused.
+
+    `after` has all operations of a request, so one that also lowers the factor passes. The processes of one machine
+    count once, because they share its disk.
+    """
+    was_leaving = {node.id for node in before.nodes if node.state is NodeState.LEAVING}
+    names = sorted(node.name for node in after.nodes if node.state is NodeState.LEAVING and node.id not in was_leaving)
+    if not names:
+        return
+    sizes = [(len(old), len(new)) for old, new in zip(before.targets, after.targets, strict=True)]
+    sizes.append((len(eligible_machines(before)), len(eligible_machines(after))))
+    copies = min((new for old, new in sizes if new < min(old, after.replication_factor)), default=None)
+    if copies is None:
+        return
+    is_any_cordoned = any(node.cordoned and node.state in ELIGIBLE_STATES for node in after.nodes)
+    raise TopologyChangeRefused(
+        f"without {', '.join(names)}, partitions would have only {copies} {'copy' if copies == 1 else 'copies'}, "
+        f"but the replication factor is {after.replication_factor}. First {'uncordon or ' if is_any_cordoned else ''}"
+        f"add a node, or accept fewer copies with `ringhold cluster set rf={copies}`"
+    )
+
+
+def eligible_machines(topology: Topology) -> set[str]:
+    """The machines that may hold replicas, each by the name of its first process."""
+    return {first_process_name(node.name) for node in topology.nodes if node.state in ELIGIBLE_STATES}
 
 
 def recommission(topology: Topology, node_id: str) -> Topology:

@@ -78,6 +78,7 @@ def make_shutdown(
         supervisor=node.supervisor,
         warn=event_log(logger.warning),
         publish=handle,
+        outlasts_refusal=config.on_sigterm == "kubernetes",
     )
 
 

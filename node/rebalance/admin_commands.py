@@ -138,6 +138,7 @@ class AdminCommands:
         after = allowed_for(author, topology)
         for operation in request.operations:
             after = self._apply_operation(operation, after, placements, is_dry_run=request.dry_run)
+        changes.check_copies_remain(topology, after)
         check_majorities(topology, after, placements)
         return topology.as_single_epoch(after)
 

@@ -51,8 +51,8 @@ class Decommission:
     async def decommission_self(self) -> None:
         """Return when this node is LEAVING or REMOVED.
 
-        Raises RingholdError (CHANGE_REFUSED) if the cluster refuses, for example because no other node could hold the
-        replicas.
+        Raises RingholdError (CHANGE_REFUSED) if the cluster refuses, for example because fewer nodes than the
+        replication factor would be left.
         """
         await self._change_state(
             lambda name: cluster_pb2.ClusterOperation(decommission=name), {NodeState.LEAVING, NodeState.REMOVED}

@@ -49,7 +49,7 @@ class SelfDecommission(Protocol):
     async def decommission_self(self) -> None:
         """Return once this node is LEAVING or REMOVED in the topology. Retries until then.
 
-        Raises RingholdError if the cluster refuses, for example because no other node would be left.
+        Raises RingholdError if the cluster refuses, for example because too few nodes would be left.
         """
 
     async def recommission_self(self) -> None:
@@ -120,6 +120,9 @@ class Shutdown:
     supervisor: Supervisor
     warn: EventLog
     publish: Callable[[ShutdownEvent], None]
+    outlasts_refusal: bool
+    """Whether the node serves and asks again if its decommission is refused. A pod does, because nothing would start
+    it again, and the pods that remain may need it for a quorum."""
 
     def start(self) -> None:
         """Start the tasks that wait. They end with the supervisor."""
@@ -230,16 +233,28 @@ class Shutdown:
             await asyncio.gather(task, return_exceptions=True)  # the supervisor reports exceptions
 
     async def _decommission(self, refused: asyncio.Event) -> None:
+        last_reason = ""
+        while reason := await self._request_decommission():
+            if reason != last_reason:
+                self.warn("decommission_refused", reason=reason)
+            last_reason = reason
+            if not self.outlasts_refusal:
+                refused.set()
+                return
+            await self.clock.sleep(POLICY_CHECK_INTERVAL_S)
+
+    async def _request_decommission(self) -> str:
+        """Why the cluster refuses; empty if it has accepted."""
         try:
             await self.decommission.decommission_self()
         except RingholdError as refusal:
-            self.warn("decommission_refused", reason=refusal.message)
-            refused.set()
+            return refusal.message
+        return ""
 
     async def _wait_for_other_action(self, refused: asyncio.Event) -> StopAction:
         """Return once the policy's answer is no longer to decommission. While it has no answer, the last one holds.
 
-        If the cluster has refused the decommission, the node stops and keeps its data.
+        Once `refused` is set, the node stops and keeps its data.
         """
         while True:
             await self.clock.sleep(POLICY_CHECK_INTERVAL_S)

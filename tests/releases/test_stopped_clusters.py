@@ -33,7 +33,7 @@ from support.releases import (
     RELEASE_0_10,
 )
 
-from ringhold import DuplicateValue, RequestOutcome, RingholdError
+from ringhold import DecommissionNode, DuplicateValue, RequestOutcome, RingholdError, SetReplicationFactor
 from ringhold.ring.topology import FEATURE_LEVEL
 
 MONTH_S = 30 * 24 * 3600
@@ -185,9 +185,9 @@ def test_a_missing_node_joins_again_and_gets_its_data(tmp_path):
     (tmp_path / "node-3").rename(tmp_path / "dead")
     assert upgrade("--yes", tmp_path) == 0
     with running_nodes(cluster.nodes(3)) as nodes, cluster.client(nodes) as client:
-        for name in ("node-1", "node-2"):
+        for name, copies in (("node-1", 2), ("node-2", 1)):
             wait_until(lambda: not client.admin.status().moves, "the replicas have moved")
-            client.admin.decommission(name)
+            client.admin.change(DecommissionNode(name), SetReplicationFactor(copies))
         assert [node.wait() for node in nodes[:2]] == [0, 0]
         cluster.assert_is_served(nodes[2:])
 

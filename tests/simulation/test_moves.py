@@ -1,5 +1,6 @@
 """Joins, decommissions and other topology changes on whole simulated nodes, without faults."""
 
+import asyncio
 from functools import partial
 
 import pytest
@@ -167,6 +168,24 @@ def test_the_last_node_cannot_be_decommissioned() -> None:
         with pytest.raises(RingholdError, match="no node would be left"):
             await cluster.change_topology(*(ClusterOperation(decommission=name) for name in ("n1", "n2", "n3")))
         assert cluster.topology.is_settled
+
+    run_without_faults(scenario)
+
+
+def test_of_two_concurrent_decommissions_only_one_fits() -> None:
+    """Each would pass alone. The refused one passes together with a lower replication factor."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.join()
+        await cluster.wait_until_settled()
+        names = ("n3", "n4")
+        requests = [cluster.change_topology(ClusterOperation(decommission=name), through=name) for name in names]
+        answers = await asyncio.gather(*requests, return_exceptions=True)
+        ((name, refusal),) = [each for each in zip(names, answers, strict=True) if isinstance(each[1], RingholdError)]
+        assert "`ringhold cluster set rf=2`" in refusal.message
+        assert cluster.state(name) is NodeState.NORMAL
+        assert set(map(len, cluster.topology.targets)) == {3}
+        await cluster.change_topology(ClusterOperation(decommission=name), ClusterOperation(replication_factor=2))
 
     run_without_faults(scenario)
 

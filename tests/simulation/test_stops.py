@@ -50,6 +50,7 @@ class Stop:
             supervisor=node.supervisor,
             warn=lambda event, /, **figures: self._note(event, figures),
             publish=lambda _: self._decided.set(),
+            outlasts_refusal=False,
         )
         self._process.run(shutdown.start)
         self._process.run(self.signals.terminate)

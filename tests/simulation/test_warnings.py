@@ -25,15 +25,3 @@ def test_a_dead_peer_is_named(warnings: Warnings) -> None:
         assert dict(warnings)["member_state_changed"] == {"name": "n3", "state": "DEAD"}
 
     run_without_faults(scenario)
-
-
-def test_each_step_below_the_replication_factor_is_a_warning(warnings: Warnings) -> None:
-    """It says what is at risk."""
-
-    async def scenario(cluster: FaultFreeCluster) -> None:
-        assert "too_few_nodes" not in dict(warnings)
-        for name, risk in (("n3", "two copies"), ("n2", "a single copy")):
-            await cluster.run_on(name, lambda node: node.rebalancing.decommission.decommission_self())
-            assert risk in dict(warnings)["too_few_nodes"]["reason"]
-
-    run_without_faults(scenario)

@@ -43,7 +43,8 @@ def decommission_node(
 ) -> None:
     """Move all replicas away from a node, then remove it.
 
-    The node keeps serving until its last replica has moved. Then it leaves the cluster, and its process exits.
+    The node keeps serving until its last replica has moved. Then it leaves the cluster, and its process exits. The
+    command is rejected if fewer nodes than the replication factor would remain: first add a node, or lower the factor.
 
     `--wait` has no time limit, reports on stderr when moves wait for disk space, and exits with 1 if the decommission
     is cancelled. It tolerates an outage of a tenth of the time it has waited, up to five minutes.

@@ -105,7 +105,10 @@ class AsyncAdmin:
         return await self._run(self._core.change(operations, True, timeout))
 
     async def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
+        """Moves all replicas off a node, then removes it permanently.
+
+        Raises ChangeRefused if fewer nodes than the replication factor would remain. See `change` for other errors.
+        """
         return await self.change(DecommissionNode(node), timeout=timeout)
 
     async def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:

@@ -106,7 +106,10 @@ class Admin:
         return self._run(self._core.change(operations, True, timeout))
 
     def decommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Moves all replicas off a node, then removes it permanently. See `change` for errors."""
+        """Moves all replicas off a node, then removes it permanently.
+
+        Raises ChangeRefused if fewer nodes than the replication factor would remain. See `change` for other errors.
+        """
         return self.change(DecommissionNode(node), timeout=timeout)
 
     def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:

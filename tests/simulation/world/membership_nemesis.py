@@ -87,7 +87,11 @@ class MembershipNemesis:
     async def decommission(self, machine: Machine) -> None:
         self._is_decommissioning = True
         self._record("decommission", machine.name)
-        await self.change_topology(ClusterOperation(decommission=machine.node_name or machine.name))
+        leave = ClusterOperation(decommission=machine.node_name or machine.name)
+        if not await self.change_topology(leave) and self._is_factor_raised():  # do what the refusal advises
+            self._record("replication factor", str(min(REPLICATION_FACTORS)))
+            await self.change_topology(ClusterOperation(replication_factor=min(REPLICATION_FACTORS)))
+            await self.change_topology(leave)
         if self._rng.random() < RECOMMISSION_CHANCE:
             await asyncio.sleep(self._rng.uniform(0, 3))
             self._record("recommission", machine.name)
@@ -96,6 +100,10 @@ class MembershipNemesis:
             self.check_left_all_groups(machine)
         self.retire_removed_machines()
         self._is_decommissioning = False
+
+    def _is_factor_raised(self) -> bool:
+        topology = newest_topology(self._machines)
+        return topology is not None and topology.replication_factor > min(REPLICATION_FACTORS)
 
     def check_left_all_groups(self, machine: Machine) -> None:
         """A node may become REMOVED only when no committed configuration contains it."""

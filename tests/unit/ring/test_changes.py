@@ -13,6 +13,7 @@ from ringhold.ring.changes import (
     TopologyChange,
     TopologyChangeRefused,
     admit,
+    check_copies_remain,
     complete_moves,
     decommission,
     recommission,
@@ -373,3 +374,36 @@ def test_the_present_replication_factor_changes_nothing_without_a_free_node() ->
     leaving = replace(one, nodes=tuple(replace(node, state=NodeState.LEAVING) for node in one.nodes))
     for topology in (two, cordoned, leaving):
         assert with_replication_factor(topology, 3) is topology
+
+
+@pytest.mark.parametrize(
+    ("names", "factor", "cordoned", "leaving", "advice"),
+    [
+        ("a b c d", 3, "", "d", None),
+        ("a b c", 3, "", "c", "First add a node, .* rf=2"),
+        ("a b c d", 3, "", "c d", "without c, d, .* rf=2"),
+        ("a b", 3, "", "b", "only 1 copy, .* rf=1"),
+        ("a b", 1, "", "b", None),
+        ("a b c d", 3, "a", "d", "First uncordon or add a node, .* rf=2"),
+        ("a b c d", 3, "d", "d", None),
+        ("a a~2 b b~2 c c~2", 3, "", "c~2", None),
+        ("a a~2 b b~2 c c~2", 3, "", "c c~2", "only 2 copies"),
+        ("a a~2 a~3 a~4", 3, "", "a~4", None),
+        ("a a~2 a~3", 3, "", "a~3", "rf=2"),
+    ],
+)
+def test_a_decommission_keeps_the_copies(
+    names: str, factor: int, cordoned: str, leaving: str, advice: str | None
+) -> None:
+    """If it would not, it is refused, and passes with the replication factor that the refusal names."""
+    nodes = [replace(node_record(name), name=name, zone="", host=name[0]) for name in names.split()]
+    after = before = initial_topology("demo", "c1", 16, factor, nodes)
+    if cordoned:
+        after = before = set_cordoned(before, cordoned, cordoned=True)
+    for name in leaving.split():
+        after = decommission(after, name)
+    if advice is not None:
+        with pytest.raises(TopologyChangeRefused, match=advice) as refusal:
+            check_copies_remain(before, after)
+        after = with_replication_factor(after, int(str(refusal.value)[-2]))
+    check_copies_remain(before, after)

@@ -52,6 +52,7 @@ class FakeNode:
             supervisor=self.supervisor,
             warn=lambda event, /, **_: self.events.append(event),
             publish=self.handle,
+            outlasts_refusal=not isinstance(self.policy, FixedPolicy),
         ).start()
 
     def handle(self, event: ShutdownEvent) -> None:
@@ -268,6 +269,27 @@ async def test_a_node_whose_decommission_is_refused_stops_with_its_data() -> Non
     await pass_time(AFTER_CHECK_S)
     assert node.stopped.is_set()
     assert node.events == ["node_decommissioning", "decommission_refused", StopDecided(StopAction.STOP)]
+    await node.end()
+
+
+@pytest.mark.parametrize("is_scaled_up", [False, True])
+@virtual_time
+async def test_a_pod_whose_decommission_is_refused_serves_and_asks_again(is_scaled_up: bool) -> None:
+    """It warns once, and goes on until the cluster accepts or the StatefulSet includes it again."""
+    policy = FakePolicy(StopAction.DECOMMISSION)
+    node = await started(policy)
+    node.decommission.refusal = refused("the replication factor is 3")
+    node.decommission.may_decommission.set()
+    node.decommission.may_recommission.set()
+    await node.terminate()
+    await pass_time(10 * AFTER_CHECK_S)
+    assert node.events == ["node_decommissioning", "decommission_refused"]
+    node.decommission.refusal = None
+    node.decommission.calls.clear()
+    policy.action = StopAction.WAIT if is_scaled_up else StopAction.DECOMMISSION
+    await pass_time(10 * AFTER_CHECK_S)
+    assert node.stopped.is_set() == is_scaled_up
+    assert node.decommission.calls[-1] == ("recommission" if is_scaled_up else "decommission")
     await node.end()
 
 
