@@ -236,7 +236,7 @@ class Cluster(Servers):
         return free_ports(2)
 
     def join(self) -> None:
-        """Start one more node, which joins the cluster."""
+        """Start one more node, which joins the cluster. A node that ran alone is restarted with it as its seed."""
         number = len(self.servers)
         grpc, http = (f"{HOST}:{port}" for port in self._joining_ports())
         command = [*self._command(self.folder, number), "--grpc", grpc, "--http", http, *self._join_options]
@@ -244,6 +244,15 @@ class Cluster(Servers):
         self.http.append(http)
         self._http[grpc] = http
         self.servers.append(self._start(number))
+        if number == 1:
+            self._restart_first_with_seed(http)
+
+    def _restart_first_with_seed(self, seed: str) -> None:
+        address, command = self._commands[0]
+        at = command.index("--seeds")
+        self._commands[0] = (address, [*command[:at], "--seeds", seed, *self._join_options])
+        self.stop(0)
+        self.restart(0)
 
     def is_ready(self, server: Server) -> bool:
         """Whether the node reports that it is ready."""

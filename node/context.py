@@ -34,6 +34,7 @@ class NodeSettings:
     gossip: GossipConfig
     possible_members: tuple[str, ...] = ()
     """Further addresses to ask for an existing cluster, in case it has outlived its seeds."""
+    is_standalone: bool = False
     processes: int = 1
     """The nodes that `serve --processes` runs on this machine."""
     scrub_bytes_per_s: int = 0

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import chain, count, islice
 from typing import TypeAlias
 
-from .changes import admit
+from .changes import admit, eligible_machines
 from .node import NodeDescriptor
 from .placement import ELIGIBLE_STATES, eligible_count, load_bounds, partition_shortage
 from .topology import SYSTEM_GROUP, NodeState, Topology
@@ -77,7 +77,7 @@ def plan_change(before: Topology, after: Topology, bytes_of: Mapping[int, int], 
         loads=_loads(before, after, (held, targets), bytes_of),
         bytes=sum(move.bytes for move in moves),
         seconds=_bytes_of_busiest_node(moves, held, after) / bytes_per_s if bytes_per_s else 0.0,
-        warnings=tuple(_warnings(after)),
+        warnings=(*_warnings(after), *_last_machine(before, after)),
     )
 
 
@@ -137,6 +137,20 @@ def _bytes_held(groups: NodesByGroup, bytes_of: Mapping[int, int]) -> Counter[st
 def _is_removed(topology: Topology, node_id: str) -> bool:
     node = topology.node(node_id)
     return node is not None and node.state is NodeState.REMOVED
+
+
+def sole_member_advice(name: str) -> str:
+    """What the operator of a cluster's only machine must know before it starts again."""
+    return (
+        f"When {name} starts as the only member, it waits until one of its seeds answers. To run it alone, start it "
+        "without --seeds and --bootstrap-expect. The only pod of a StatefulSet needs no change."
+    )
+
+
+def _last_machine(before: Topology, after: Topology) -> Iterator[str]:
+    remaining = eligible_machines(after)
+    if len(remaining) == 1 < len(eligible_machines(before)):
+        yield sole_member_advice(*remaining)
 
 
 def _warnings(topology: Topology) -> Iterator[str]:

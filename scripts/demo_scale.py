@@ -149,13 +149,21 @@ class Nodes:
 
     async def start(self, nodes: Sequence[LocalNode]) -> None:
         """Start nodes and wait until they are ready. The first node forms the cluster, the others join it."""
+        members = self.present
+        for node in nodes:
+            await self._launch(node, seeds=members)
+        if len(members) == 1:
+            self._console.print(Text(f"   {members[0].name} restarts with seeds, so that it admits them", style="dim"))
+            raise_if_failed(await self._running[members[0].name].stop())
+            await self._launch(members[0], seeds=nodes)
+        await asyncio.gather(*(self._running[node.name].wait_until_ready() for node in self.present))
+
+    async def _launch(self, node: LocalNode, *, seeds: Sequence[LocalNode]) -> None:
         arguments = ["--log-level", "warning", "--engine", self._plan.engine]
-        if seeds := ",".join(node.http for node in self.present):
-            arguments += ["--seeds", seeds]
-        clusters = [NodeProcesses(nodes=[node], report=self._tell, arguments=arguments) for node in nodes]
-        for node, cluster in zip(nodes, clusters, strict=True):
-            self._running[node.name] = await self._stack.enter_async_context(cluster)
-        await asyncio.gather(*(cluster.wait_until_ready() for cluster in clusters))
+        if seeds:
+            arguments += ["--seeds", ",".join(each.http for each in seeds)]
+        process = NodeProcesses(nodes=[node], report=self._tell, arguments=arguments)
+        self._running[node.name] = await self._stack.enter_async_context(process)
 
     async def decommission(self, node: LocalNode) -> None:
         """Decommission a node by the command, and wait until its process has ended. Raises CommandFailed."""

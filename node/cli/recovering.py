@@ -17,6 +17,8 @@ from ...api.bulk.formats import Format
 from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
+from ...ring.changes import eligible_machines
+from ...ring.plans import sole_member_advice
 from ...ring.topology import group_of_partition
 from ..datadir.ownership import check_user, preserving_access
 from ..datadir.process_directories import member_directories
@@ -119,6 +121,9 @@ def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
     for node in nodes:
         asyncio.run(apply_plan(node, plan))
         typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")
+    machines = eligible_machines(plan.topology)
+    if len(machines) == 1:
+        typer.echo(sole_member_advice(*machines))
 
 
 def first_holder(nodes: Sequence[StoppedNode], partition: int) -> StoppedNode:

@@ -2,7 +2,8 @@
 
 Each try asks the seeds and the members of gossip for their state; if there are many, first only a sample. The nodes of
 the first topology are the *founders*, and the cluster is *formed* once a majority of them has adopted it. A node with a
-`rebuilt_engine`, an empty one that replaces a lost one, only returns to its former cluster. See
+`rebuilt_engine`, an empty one that replaces a lost one, only returns to its former cluster. A node that
+restarts without peers first asks its seeds whether the cluster has grown (standalone.py). See
 docs/internals/cluster.md.
 """
 
@@ -15,7 +16,7 @@ from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport
 from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import initial_topology
-from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
+from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeRecord, NodeState, Topology
 from ..context import NodeSettings
 from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
 from ..own_records.starts import ProcessIncarnation
@@ -34,6 +35,7 @@ from .formation import (
     decide_after_engine_loss,
     hash_of_seeds,
 )
+from .standalone import is_same_machine, member_refusal, nodes_elsewhere, outgrown_text, sole_member_text
 
 REQUEST_TIMEOUT_S = 0.5
 RETRY_S_MIN = 0.03
@@ -88,6 +90,25 @@ class Bootstrap:
         self._census_at = clock.now() + CENSUS_INTERVAL_S
         self._adopters = {settings.node.id}
         """The founders that have reported this node's cluster."""
+        self._is_unconfirmed = (
+            bool(settings.seeds) and not settings.is_standalone and topology_store.current is not None
+        )
+        """Whether this node has restarted with seeds, and has not heard from another machine since."""
+
+    @property
+    def is_waiting_alone(self) -> bool:
+        """Whether this node holds back its replicas, because they need no peer and may be from before it had any."""
+        if not self._is_unconfirmed or self._is_removed_from(self._store.topology):
+            return False
+        return all(node.state is NodeState.JOINING for node in self._nodes_elsewhere(self._store.topology))
+
+    def confirm_alone(self) -> None:
+        """End the wait for a seed, because no other node is meant to run."""
+        if self.is_waiting_alone and not self._nodes_elsewhere(self._store.topology):
+            self._is_unconfirmed = False
+
+    def _nodes_elsewhere(self, topology: Topology) -> list[NodeRecord]:
+        return nodes_elsewhere(topology, self._settings.node.id, self._settings.node.name)
 
     @property
     def waiting_for(self) -> str:
@@ -132,7 +153,29 @@ class Bootstrap:
             else:
                 await self._clock.sleep(retry_s)
                 retry_s = min(RETRY_S_MAX, retry_s * 1.3)
+        await self._wait_while_alone()
         self._wait_for("")
+
+    async def _wait_while_alone(self) -> None:
+        retry_s = RETRY_S_MIN
+        while self.is_waiting_alone and (reason := await self._reason_not_to_serve_alone()):
+            self._wait_for(reason)
+            await self._clock.sleep(retry_s)
+            retry_s = min(RETRY_S_MAX, retry_s * 1.3)
+        self._is_unconfirmed = False
+
+    async def _reason_not_to_serve_alone(self) -> str:
+        """Ask the seeds and the joining nodes. Empty if one answers, and none shows that the directory is outdated."""
+        topology, own = self._store.topology, self._settings.node
+        joining = self._nodes_elsewhere(topology)
+        answers = await self._request_states([*self._seeds, *(node.http_address for node in joining)])
+        others = [state for state in answers.values() if not is_same_machine(state.node.name, own.name)]
+        if not others:
+            return sole_member_text(joining)
+        if joining:  # they may have moved on without this node. If its disk is old, they notice when it connects
+            return ""
+        ahead = [state for state in others if state.cluster_id == topology.cluster_id and state.epoch > topology.epoch]
+        return outgrown_text(ahead[0].node.name) if ahead else ""
 
     def _is_member(self) -> bool:
         topology = self._store.current
@@ -160,6 +203,8 @@ class Bootstrap:
             states = {address: answer for address, answer in others.items() if isinstance(answer, FormationState)}
             members = {address: state for address, state in states.items() if state.cluster_id}
             decision = decide(own, self._seeds[0], answers | members)
+        if isinstance(decision, CreateCluster) and (silent := self._silent_seeds(answers)):
+            decision = WaitForCluster(f"these seeds have not answered, and may have a cluster: {', '.join(silent)}")
         match decision:
             case CreateCluster(nodes):
                 await self._create_cluster(nodes)
@@ -167,6 +212,11 @@ class Bootstrap:
                 await self._join_cluster(address)
             case WaitForCluster(reason):
                 self._wait_for(reason)
+
+    def _silent_seeds(self, answers: Mapping[str, FormationState]) -> list[str]:
+        """The seeds to wait for. Otherwise new nodes could stand in for founders that are only down or cut off."""
+        silent = [seed for seed in self._seeds if seed not in answers]
+        return silent if len(self._seeds) - len(silent) < self._settings.bootstrap_expect else []
 
     async def _try_sample(self, addresses: Sequence[str]) -> bool:
         """Ask the first of these nodes and a few others, and join if one has a cluster.
@@ -226,7 +276,10 @@ class Bootstrap:
         rebuilt = self._store.rebuilt_engine
         if rebuilt is not None and topology.cluster_id != rebuilt.cluster_id:
             return f"this node belongs to the cluster with id {rebuilt.cluster_id}, not to {topology.cluster_id}"
-        return reason_not_to_join(self.own_state(), topology)
+        if reason := reason_not_to_join(self.own_state(), topology):
+            return reason
+        others = self._nodes_elsewhere(topology)
+        return member_refusal(others) if others and self._settings.is_standalone else ""
 
     def _is_removed_from(self, topology: Topology) -> bool:
         own, rebuilt = self.own_state(), self._store.rebuilt_engine
@@ -246,6 +299,8 @@ class Bootstrap:
 
     async def adopt_newer_topology(self, address: str) -> bool:
         """Adopt the topology of the member at `address`, if it is newer and can follow this node's. False if not."""
+        if self.is_waiting_alone and not self._is_own_process(address):
+            return False  # with a topology that has peers, the next start would open outdated replicas
         topology = await self.fetch_topology(address)
         current = self._store.topology
         if topology is None or topology.epoch <= current.epoch:
@@ -258,6 +313,10 @@ class Bootstrap:
             return False
         await self._store.adopt(topology)
         return True
+
+    def _is_own_process(self, address: str) -> bool:
+        names = (member.node.name for member in self._members() if member.node.http_address == address)
+        return any(is_same_machine(name, self._settings.node.name) for name in names)
 
     def handle_topology_request(self, body: bytes) -> bytes:
         """The answer to a request on TOPOLOGY_ROUTE: a topology as JSON, or `{}` if this node has none."""
@@ -347,6 +406,7 @@ def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationSt
         seeds=hash_of_seeds(settings.seeds),
         feature_level_max=settings.feature_level_max,
         processes=settings.processes,
+        is_standalone=settings.is_standalone,
     )
 
 

@@ -15,6 +15,7 @@ from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import NodeDescriptor, process_name
 from ...ring.topology import FEATURE_LEVEL_MAX
 from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+from .standalone import is_same_machine, joiner_refusal
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +24,7 @@ class FormationState:
 
     `cluster_id` is empty and `epoch` is 0 if the node belongs to no cluster. `seeds` is the hash of its list of seeds.
     `feature_level_max` is the highest level that its release supports; the releases of level 1 don't send it.
-    `processes` is the number of nodes that one command runs on its machine.
+    `processes` is the number of nodes that one command runs on its machine. `is_standalone`: see standalone.py.
     """
 
     node: NodeDescriptor
@@ -36,6 +37,7 @@ class FormationState:
     seeds: str
     feature_level_max: Annotated[int, Meta(ge=1, le=FEATURE_LEVEL_MAX)] = 1
     processes: Annotated[int, Meta(ge=1, le=1_000)] = 1
+    is_standalone: bool = False
 
     def differing_flags(self, other: "FormationState") -> list[str]:
         """The flags whose values differ between the two nodes, of those that must be equal on all founding nodes."""
@@ -73,7 +75,7 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
     others = {state.node.id: state for state in answers.values() if state.node.id != own.node.id}
     members = [(address, state) for address, state in answers.items() if state.cluster_id]
     if members:
-        return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])
+        return choose_member(own, members)
     if not own.bootstrap_expect:
         return WaitForCluster(
             "no seed belongs to a cluster yet, and without --bootstrap-expect this node does not create one"
@@ -99,6 +101,14 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
     if creator is None or creator.node.id != own.node.id:
         return WaitForCluster(f"the node at the first seed, {first_seed}, creates the cluster")
     return with_further_processes(nodes, answers.values())
+
+
+def choose_member(own: FormationState, members: Sequence[tuple[str, FormationState]]) -> Decision:
+    """Join through the member with the newest topology, unless its cluster admits no other machine."""
+    address, newest = max(members, key=lambda member: member[1].epoch)
+    if newest.is_standalone and not is_same_machine(newest.node.name, own.node.name):
+        return WaitForCluster(joiner_refusal(newest.node.name, own.node))
+    return JoinCluster(address)
 
 
 def with_further_processes(founders: Sequence[FormationState], answers: Iterable[FormationState]) -> Decision:

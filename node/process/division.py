@@ -8,15 +8,13 @@ from pathlib import Path
 from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...api.limits import MIB
 from ...ring.node import NAME_CHARACTERS_MAX, first_process_name, process_name
-from ..config import PROCESSES_MAX, NodeConfig
+from ..config import PORT_STEP, PROCESSES_MAX, NodeConfig
 from ..datadir.cluster_secret import SECRET_FILE
 from ..datadir.directory import read_identity
 from ..datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
 from ..datadir.process_directories import further_members, process_directory
 from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 
-PORT_STEP = 2
-"""What each process adds to the ports. The default ports are neighbours, so the range has no gaps."""
 PORT_MAX = 65_535
 
 AUTO_BUDGET_BYTES_MIN = 512 * MIB
@@ -126,14 +124,14 @@ def process_config(machine: NodeConfig, number: int, given: Container[str]) -> N
 
 
 def formation_settings(machine: NodeConfig, number: int, count: int) -> dict[str, object]:
-    """A process's seeds and `bootstrap_expect`. Only first processes count, so one machine can't form the cluster."""
+    """A process's seeds and `bootstrap_expect`. Only the first process acts on the latter: see `expected_founders`."""
     seeds, expected = machine.seeds, machine.bootstrap_expect
     if not seeds:  # a cluster by itself, in which each process must be able to find the others
         seeds = tuple(shifted(machine.http_address, each) for each in range(1, count + 1))
         expected = expected or (1 if is_loopback(parse_address(machine.http_address)[0]) else None)
     if number == 1:
         return {"seeds": seeds, "bootstrap_expect": expected}
-    return {"seeds": tuple(dict.fromkeys((*seeds, machine.http_address))), "bootstrap_expect": None}
+    return {"seeds": tuple(dict.fromkeys((*seeds, machine.http_address))), "bootstrap_expect": expected}
 
 
 def shared_reserve_bytes(machine: NodeConfig, count: int) -> int:

@@ -12,7 +12,7 @@ from ...gossip.config import lan, local
 from ...gossip.core.wire import WireError, decode
 from ...gossip.http import HttpGossipTransport
 from ...gossip.ports import GossipRequestFailed
-from ...ring.node import NodeDescriptor
+from ...ring.node import NodeDescriptor, first_process_name
 from ..admin.node_description import ConnectionSecurity
 from ..config import NodeConfig
 from ..context import NodeSettings
@@ -139,15 +139,24 @@ def request_error_log(write: EventLog) -> ErrorHandler:
     return log
 
 
-def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
-    """The settings of the node.
+def expected_founders(config: NodeConfig, identity: Identity) -> int:
+    """With how many nodes this one creates a cluster; 0 if it only joins one.
 
     A node without seeds on a loopback address creates a cluster of its own. A node whose directory belonged to a
-    decommissioned node never creates a cluster.
+    decommissioned node never creates a cluster. Nor does a further process, so that one machine can't pose as several.
     """
+    if identity.former or only_joins(config) or identity.name != first_process_name(identity.name):
+        return 0
+    if not config.seeds and is_loopback(parse_address(config.http_address)[0]):
+        return 1
+    if config.bootstrap_expect == 1 and config.outside_seeds:  # NodeConfig can't tell before `auto` is counted
+        return 0
+    return config.bootstrap_expect or 0
+
+
+def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
     host, _ = parse_address(config.http_address)
     loopback = is_loopback(host)
-    bootstrap_expect = config.bootstrap_expect or (1 if not config.seeds and loopback else 0)
     return NodeSettings(
         node=NodeDescriptor(
             id=identity.node_id,
@@ -163,7 +172,8 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         seeds=config.seeds,
         possible_members=later_pods(config),
         processes=fitting_processes(config),
-        bootstrap_expect=0 if identity.former or only_joins(config) else bootstrap_expect,
+        bootstrap_expect=expected_founders(config, identity),
+        is_standalone=config.is_standalone,
         partitions=config.partitions,
         replication_factor=config.replication_factor,
         reads=config.reads,

@@ -43,6 +43,7 @@ from .startup import (
     STARTUP_ERRORS,
     OpenedDirectory,
     StartupError,
+    check_has_seeds,
     check_is_no_copy,
     open_cluster_secrets,
     open_storage,
@@ -171,6 +172,7 @@ async def run_once(
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
         check_access_settings(config, opened)
+        check_has_seeds(config, opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=warn, clock=BootClock())

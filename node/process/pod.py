@@ -10,6 +10,7 @@ from ..config import NodeConfig, check_name
 from ..datadir.directory import DataDirectory
 from ..datadir.directory_reuse import LEFT_PREFIX, delete_matching
 from ..logs import event_log, get_logger
+from ..membership.bootstrap import Bootstrap
 from ..node import RunningNode
 from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from ..runtime.clock import BootClock, Clock
@@ -77,7 +78,8 @@ def start_pod_upkeep(node: RunningNode, folder: DataDirectory, config: NodeConfi
     if config.on_sigterm != "kubernetes":
         return
     clock, warn = BootClock(), event_log(get_logger("node").warning)
-    keeper = MissingPods(api=stateful_set_api(config, clock), pod=config.name, warn=warn)
+    api = stateful_set_api(config, clock)
+    keeper = MissingPods(api=api, pod=config.name, warn=warn)
 
     async def look_for_missing_pods() -> None:
         while True:
@@ -87,8 +89,23 @@ def start_pod_upkeep(node: RunningNode, folder: DataDirectory, config: NodeConfi
                 await keeper.check(node.topology_store.topology, node.replication.liveness.is_peer_alive)
 
     node.supervisor.spawn("missing pods", look_for_missing_pods())
+    node.supervisor.spawn("only pod", confirm_only_pod(node.membership.bootstrap, api, clock, warn))
     if any(folder.path.glob(f"{LEFT_PREFIX}*")):
         node.supervisor.spawn("old engine", delete_old_engine(folder, partial(reason_to_keep, node), clock, warn))
+
+
+async def confirm_only_pod(bootstrap: Bootstrap, api: StatefulSetApi, clock: Clock, warn: EventLog) -> None:
+    """Let a sole member serve if its StatefulSet has one pod. Its seeds never answer, and can't be removed."""
+    problem = ""
+    while bootstrap.is_waiting_alone:
+        try:
+            if (await api.fetch()).replicas == 1:
+                bootstrap.confirm_alone()
+        except StopActionUnknown as error:
+            if str(error) != problem:
+                warn("stateful_set_not_checked", reason=str(error))
+            problem = str(error)
+        await clock.sleep(CHECK_INTERVAL_S)
 
 
 def reason_to_keep(node: RunningNode) -> str:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.ports import GossipTransport
+from ...ring.node import first_process_name
 from ...ring.topology import FEATURE_LEVEL
 from ..config import NodeConfig
 from ..datadir.cluster_secret import (
@@ -25,6 +26,7 @@ from ..datadir.ownership import identity_status, is_foreign
 from ..datadir.verification import EngineOpener, write_damage_note
 from ..logs import get_logger
 from ..membership.running_original import OriginalSearch, copy_text
+from ..membership.standalone import member_refusal, nodes_elsewhere
 from ..own_records.known_members import load_known_members
 from ..own_records.rebuilt_engine import load_rebuilt_engine
 from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
@@ -34,7 +36,7 @@ from ..server.listeners import AddressUnavailable
 from ..storage.cache import CachedEngine
 from ..storage.directory_lock import FolderError
 from ..storage.engine import Engine, EngineFailed
-from ..storage.opening import EngineUnavailable, check_installed, open_engine
+from ..storage.opening import EngineUnavailable, check_durable, check_installed, open_engine
 from ..storage.permissions import account_name, user_text
 from ..storage.replica_records import hosted_groups
 from ..storage.sequenced import SequencedEngine
@@ -104,7 +106,7 @@ def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
     """The secrets. A node that starts a cluster of its own creates one in its directory. Raises ClusterSecretError."""
     path = secret_file(config)
     if config.cluster_secret_file is None and not path.exists():
-        if any(seed != config.http_address for seed in config.seeds):
+        if config.outside_seeds:
             raise ClusterSecretError(
                 "a node with seeds needs the cluster secret: set --cluster-secret-file to a file with the same content "
                 f"on all nodes. A node started without seeds creates one in its data directory, named {SECRET_FILE}"
@@ -123,6 +125,8 @@ def open_storage(
     Raises CertificateError, and FolderError, also if there are no other nodes to copy lost data from.
     """
     check_installed(config.engine)  # before the identity ties a new directory to this engine
+    if config.name == first_process_name(config.name):  # a further process has the engine of the first
+        check_new_engine(config.engine, folder.identity())
     stored = start_generation(folder, config, above_generation, tls)
     sequenced = EngineOpener(
         folder=folder,
@@ -138,6 +142,26 @@ def open_storage(
     stack.callback(engine.close)
     stack.callback(write_damage_note, folder, engine)
     return OpenedDirectory(folder, identity, engine, sequenced)
+
+
+def check_new_engine(engine: str, stored: Identity | None) -> None:
+    """Raises EngineUnavailable if the directory gets a new node, and its engine is not safe on this system."""
+    if stored is None or stored.left:
+        check_durable(engine)
+
+
+def check_has_seeds(config: NodeConfig, opened: OpenedDirectory) -> None:
+    """Raises StartupError if a standalone node's cluster has other machines. Gossip has no say in this (P11)."""
+    topology = stored_topology(opened.engine, TOPOLOGY_KEY)
+    if topology is None or not config.is_standalone:
+        return
+    others = nodes_elsewhere(topology, opened.identity.node_id, opened.identity.name)
+    # A rename of this machine may have reached the topology for only some of its processes.
+    others = [
+        node for node in others if node.name == first_process_name(node.name) or node.http_address not in config.seeds
+    ]
+    if others:
+        raise StartupError(member_refusal(others))
 
 
 async def check_is_no_copy(

@@ -19,7 +19,7 @@ from ...ring.node import process_name
 from ..config import NodeConfig
 from ..datadir.directory import DataDirectory, Identity, format_of_level, read_identity
 from ..datadir.disk_space import DirectoryDevice
-from ..datadir.process_directories import process_directory
+from ..datadir.process_directories import further_members, process_directory
 from ..logs import get_logger
 from ..memory_budget import OVER_LIMIT_ADVICE, over_limit_text
 from ..runtime.signals import exit_text
@@ -30,7 +30,7 @@ from .division import DivisionRefused, count_processes, fitting_processes, how_t
 from .first_users import read_first_users
 from .lifetime import run_node
 from .pod import asks_for_zone
-from .startup import STARTUP_ERRORS, StartupError, check_interpreter, open_cluster_secrets, open_tls
+from .startup import STARTUP_ERRORS, StartupError, check_interpreter, check_new_engine, open_cluster_secrets, open_tls
 from .stopping import install_signal_handlers
 from .supervisor_link import Assignment, ProcessReport, encode_line
 
@@ -89,6 +89,8 @@ def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
     DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
     DataDirectory(config.data_dir).close()  # a second command on the directory must not start further processes in it
     first = read_identity(config.data_dir)
+    if not further_members(config.data_dir):
+        check_new_engine(config.engine, first)
     if first and not first.left and (first.cluster, first.engine) != (config.cluster, config.engine):
         raise StartupError(
             f"the data directory {config.data_dir} needs --cluster {first.cluster} --engine {first.engine}"

@@ -13,6 +13,7 @@ from ...gossip.core.member import Member, MemberState
 from ...ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
 from ...ring.topology import InvalidTopology, Topology
 from ..membership.feature_levels import FeatureLevels
+from ..membership.standalone import is_same_machine, joiner_refusal
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -37,6 +38,7 @@ class NodeAdmission:
 
     A member that no valid topology can contain, or whose release lacks the feature level of the cluster, is logged once
     and ignored until its process restarts. One that would replace a node that a group needs is logged once, and waits.
+    A standalone node admits only the processes of its own machine.
     """
 
     def __init__(
@@ -48,15 +50,22 @@ class NodeAdmission:
         members: Callable[[], tuple[Member, ...]],
         clock: Clock,
         log: EventLog,
+        warn: EventLog,
         replace_after_s: float,
+        standalone_name: str | None,
     ) -> None:
-        """`replace_after_s` is how long a node must be DEAD or LEFT before a new one with its name replaces it."""
+        """`replace_after_s` is how long a node must be DEAD or LEFT before a new one with its name replaces it.
+
+        `standalone_name` is the name of this node if it is standalone.
+        """
         self._topology_changes = topology_changes
         self._feature_levels = feature_levels
         self._placement_collector = placement_collector
         self._members = members
         self._clock = clock
         self._log = log
+        self._warn = warn
+        self._standalone_name = standalone_name
         self._refused: dict[str, tuple[int, int]] = {}
         """The process incarnations that were refused, by node id."""
         self._postponed_until: dict[str, float] = {}
@@ -90,6 +99,7 @@ class NodeAdmission:
         """Adopt the committed topology and commit all differences. False if a difference remains."""
         while (topology := await self._topology_changes.adopt_applied()) is not None:
             self._observe_ended_members()
+            self._refuse_other_machines(topology)
             members = self._admissible_members()
             different = [member for member in members if self._differs(topology, member)]
             if not different:
@@ -125,6 +135,15 @@ class NodeAdmission:
         now = self._clock.now()
         ended = [member.node.id for member in self._members() if member.state in (MemberState.DEAD, MemberState.LEFT)]
         self._ended_since = {node_id: self._ended_since.get(node_id, now) for node_id in ended}
+
+    def _refuse_other_machines(self, topology: Topology) -> None:
+        if self._standalone_name is None:
+            return
+        for member in self._admissible_members():
+            node = member.node
+            if topology.node(node.id) is None and not is_same_machine(node.name, self._standalone_name):
+                self._refused[node.id] = member.process_incarnation
+                self._warn("seeds_needed", reason=joiner_refusal(self._standalone_name, node))
 
     def _admissible_members(self) -> list[Member]:
         """The members that are ALIVE and were not refused."""

@@ -66,7 +66,9 @@ class Rebalancing:
             members=gossip.members,
             clock=clock,
             log=log,
+            warn=context.warn,
             replace_after_s=settings.gossip.replace_after_s,
+            standalone_name=settings.node.name if settings.is_standalone else None,
         )
         self.rebalancer = Rebalancer(
             topology_changes=changes,

@@ -7,6 +7,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from ...api._internal.host.installation import install_advice
+from ...api._internal.host.system import FULL_SYNC
 from ..memory_budget import MemoryBudget, cgroup_quotas
 from .engine import Engine, EngineDamaged, EngineFailed
 from .permissions import denial_text, inaccessible_file
@@ -23,7 +24,7 @@ DESCRIPTORS_PER_TABLE = 4
 
 
 class EngineUnavailable(ValueError):
-    """The requested engine does not exist, or its library is not installed."""
+    """The requested engine does not exist, its library is not installed, or it is not safe on this system."""
 
 
 def has_rocksdb_wheel() -> bool:
@@ -48,6 +49,14 @@ def check_installed(kind: str) -> None:
     """Raises EngineUnavailable if the library of the engine is missing."""
     if kind == "rocksdb" and find_spec("rocksdict") is None:
         raise rocksdb_missing()
+
+
+def check_durable(kind: str) -> None:
+    """Raises EngineUnavailable if the engine can lose synced writes on this system."""
+    if kind == "rocksdb" and FULL_SYNC is not None:  # rocksdict is built without it
+        raise EngineUnavailable(
+            "on macOS, RocksDB can lose acknowledged writes when the power fails: use --engine sqlite for a new node"
+        )
 
 
 def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:

@@ -9,7 +9,7 @@ from threading import Event
 
 import pytest
 from support.gateways import replicas_have
-from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import found_with, metrics_of, node_processes, restart_with_seeds, running_nodes, wait_until
 from support.relay import relay_to
 from support.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_8, RELEASE_0_10
 
@@ -94,6 +94,7 @@ def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, release
         found_with(target.release, source)
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=4) as records:
+            restart_with_seeds(source, target)
             stack.enter_context(running_nodes([target]))
             wait_for_copy(target)
         check_copy(source, target, records)
@@ -108,6 +109,7 @@ async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
     def run():
         with running_nodes([source]), ExitStack() as stack:
             with writing(source, large_records=16) as records:
+                restart_with_seeds(source, target)
                 stack.enter_context(running_nodes([target]))
                 wait_until(lambda: snapshot_metric(target, "snapshot_received_bytes_total") > MIB, "rows arrive")
                 asyncio.run_coroutine_threadsafe(relay.end(), loop).result()
@@ -131,6 +133,7 @@ def test_a_release_without_table_files_gets_and_sends_rows(tmp_path, releases):
     source.release, target.release = releases
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
+            restart_with_seeds(source, target)
             stack.enter_context(running_nodes([target]))
             wait_for_copy(target)
         check_copy(source, target, records)
@@ -145,6 +148,7 @@ def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
     found_with(RELEASE_0_4, source)
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
+            restart_with_seeds(source, target)
             stack.enter_context(running_nodes([target]))
             wait_for_copy(target)
         assert target.terminate() == 0

@@ -150,7 +150,9 @@ def test_a_committed_admission_is_published_after_a_restart() -> None:
             members=tuple,
             clock=clock,
             log=ignore_event,
+            warn=ignore_event,
             replace_after_s=0.0,
+            standalone_name=None,
         )
         admitting = asyncio.ensure_future(admission.run())
         admission.wake()

@@ -49,11 +49,11 @@ STAGES_ON = {Disk.INTACT: 4, Disk.SHORT: 3, Disk.OLD: 2, Disk.EMPTY: 0, Disk.GON
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The settings of a cluster. Without `first_has_seeds`, the first machine creates it, and the others join."""
+    """The settings of a cluster. If it `is_grown`, the first machine has created it alone."""
 
     replicas: int = 3
     processes: int = 1
-    first_has_seeds: bool = True
+    is_grown: bool = False
     engine: str = "sqlite"
 
 
@@ -89,9 +89,9 @@ class History:
         self.folder, self.shape = folder, shape
         self._ports = free_ports(12)[::4]
         nodes = self.machines(folder / "running")
-        if not shape.first_has_seeds:
-            with running_nodes(nodes[:1]):
-                stop(nodes, signal.SIGINT)
+        if shape.is_grown:
+            with running_nodes([alone := replace(nodes[0], arguments=nodes[0].arguments[:-2])]):  # without seeds
+                stop([alone], signal.SIGINT)
             shutil.copytree(nodes[0].data_dir, folder / "alone", ignore=NO_BALLAST)
         for stage in STAGES[1:]:
             with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=30) as client:
@@ -118,8 +118,8 @@ class History:
         common = f"--partitions 4 --replication-factor {shape.replicas} --processes {shape.processes}".split()
         common += ["--engine", shape.engine, "--disk-reserve-bytes", str(2**25), "--memory-bytes", str(2**30)]
         forming = [["--seeds", ",".join(https), "--bootstrap-expect", "3"]] * 3
-        if not shape.first_has_seeds:
-            forming = [[], ["--seeds", https[0]], ["--seeds", https[0]]]
+        if shape.is_grown:
+            forming = [["--seeds", ",".join(https[1:])], ["--seeds", https[0]], ["--seeds", https[0]]]
         folder.mkdir(exist_ok=True)
         return [
             NodeProcess(name, f"127.0.0.1:{port}", http, folder / name, [*common, "--host", name, *flags])
@@ -200,15 +200,9 @@ class Operator:
     def mark_restored(self, node: NodeProcess) -> None:
         subprocess.run(printed("find ", {"/var/lib/ringhold": str(node.data_dir)}), check=True)
 
-    def give_seeds(self, node: NodeProcess) -> None:
-        """Let a stopped node find all others, unless it is one of the founders that do."""
-        if "--bootstrap-expect" not in node.arguments:
-            node.arguments = [*node.arguments, "--seeds", ",".join(each.http for each in self.nodes if each != node)]
-
     def rebuild(self, affected: Sequence[NodeProcess]) -> None:
         for node in affected:
             if not node.is_running:
-                self.give_seeds(node)
                 node.start()
 
     def recover(self) -> bool:
@@ -233,7 +227,6 @@ class Operator:
             node.start()
         for node in self.nodes:
             if node not in recovered:
-                self.give_seeds(node)
                 self.start_empty(node)
         return True
 

@@ -229,6 +229,13 @@ def running_nodes(nodes: Sequence[NodeProcess]) -> Iterator[Sequence[NodeProcess
                 node.kill()
 
 
+def restart_with_seeds(first: NodeProcess, *joiners: NodeProcess) -> None:
+    """Let nodes join one that was started alone. It serves again once one of them runs."""
+    assert first.terminate() == 0
+    first.arguments = [*first.arguments, "--seeds", ",".join(node.http for node in joiners)]
+    first.start()
+
+
 def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool = False) -> None:
     """In its first seconds, a cluster moves leaderships."""
     with Client(endpoint, tls=tls) as client:

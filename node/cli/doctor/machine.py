@@ -38,11 +38,11 @@ from ...process.division import (
     shifted,
     usable_cores,
 )
-from ...process.startup import StartupError, check_interpreter, open_tls, secret_file
+from ...process.startup import StartupError, check_interpreter, check_new_engine, open_tls, secret_file
 from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
 from ...storage.directory_lock import FolderError, folder_error
-from ...storage.opening import rocksdb_install_advice
+from ...storage.opening import EngineUnavailable, rocksdb_install_advice
 from ...storage.permissions import denial_text, inaccessible_file, is_accessible, user_text
 from ...storage.synced_position import POSITION_FILE
 from ...tls.credentials import is_valid_for
@@ -185,13 +185,9 @@ def check_memory(config: NodeConfig) -> Iterator[Finding]:
         yield Finding("warning", "memory", excess, f"{OVER_LIMIT_ADVICE}.")
 
 
-def other_seeds(config: NodeConfig) -> list[str]:
-    return [seed for seed in config.seeds if seed != config.http_address]
-
-
 def check_seeds(config: NodeConfig, user: NodeUser | None) -> Iterator[Finding]:
     """Make a request to each seed, or only connect to it if the secret or the certificate can't be used."""
-    if not (seeds := other_seeds(config)):
+    if not (seeds := config.outside_seeds):
         return
     try:
         with acting_as(user):
@@ -217,7 +213,7 @@ def check_secret(config: NodeConfig, user: NodeUser | None) -> Iterator[Finding]
             yield Finding("failure", "secret", str(error), advice)
         else:
             yield Finding("ok", "secret", f"{config.cluster_secret_file} can be used")
-    elif other_seeds(config) and not os.path.exists(secret_file(config)):
+    elif config.outside_seeds and not os.path.exists(secret_file(config)):
         yield Finding("failure", "secret", "a node with seeds needs the cluster secret", advice)
 
 
@@ -238,6 +234,10 @@ def check_directory(config: NodeConfig, user: NodeUser | None) -> Iterator[Findi
         return
     if refusal := refusal_for_serve(folder, seeds=config.seeds, bootstrap_expect=config.bootstrap_expect):
         yield Finding("failure", "disk", refusal, "`serve` refuses this directory, so set another --data-dir for it.")
+    try:
+        check_new_engine(config.engine, identity)
+    except EngineUnavailable as error:
+        yield Finding("failure", "disk", str(error), "Change the setting `engine`.")
     # The directory of a node that has left its cluster gets a new node, with any settings.
     if identity and not identity.left and (identity.cluster, identity.engine) != (config.cluster, config.engine):
         message = f"{folder} needs --cluster {identity.cluster} --engine {identity.engine}, but these settings differ"

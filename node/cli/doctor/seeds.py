@@ -5,7 +5,7 @@ ping from an unknown node, and forgets the node if the call gets no answer. So t
 """
 
 import asyncio
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 
 from ....gossip.authentication import RequestSender
@@ -15,7 +15,7 @@ from ....gossip.core.messages import Ping
 from ....gossip.core.wire import WireError, decode, encode, route_of
 from ....gossip.http import ClusterGuard, HttpGossipTransport
 from ....gossip.ports import GossipRequestFailed, IncompatiblePeer
-from ....ring.node import NodeDescriptor
+from ....ring.node import NodeDescriptor, first_process_name
 from ...config import NodeConfig
 from ...datadir.directory import Identity, random_node_id
 from ...membership.bootstrap import FORMATION_ROUTE
@@ -48,6 +48,7 @@ async def ask_seeds(
         answers = await asyncio.gather(*(request_state(transport, seed, timeout_s) for seed in seeds))
         findings = list(judge_answers(dict(zip(seeds, answers, strict=True))))
         states = {seed: each for seed, each in zip(seeds, answers, strict=True) if isinstance(each, FormationState)}
+        findings += judge_standalone(states.values(), config.http_address)
         if states:
             findings += await check_call_back(transport, config, own, list(states))
     finally:
@@ -56,6 +57,13 @@ async def ask_seeds(
     if not config.host:
         findings += check_hostname(own, [state.node for state in states.values()])
     return findings
+
+
+def judge_standalone(states: Iterable[FormationState], own_address: str) -> Iterator[Finding]:
+    """Only a warning, because the node may start first, and joins once the other one has seeds."""
+    for name in sorted({first_process_name(each.node.name) for each in states if each.is_standalone}):
+        advice = f"Start this node, and then restart {name} with --seeds {own_address} and without --bootstrap-expect."
+        yield Finding("warning", "admission", f"{name} admits no other nodes, because it has no seeds", advice)
 
 
 async def request_state(transport: HttpGossipTransport, seed: str, timeout_s: float) -> FormationState | Exception:

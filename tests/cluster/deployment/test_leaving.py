@@ -131,6 +131,29 @@ def test_scaled_down_pods_leave_and_return_as_new_nodes(fake: FakeKubernetes, tm
             assert not {node["node_id"] for node in map(read_identity, leave)}.intersection(former)
 
 
+@pytest.mark.exhaustive
+def test_pods_serve_until_the_replication_factor_lets_them_go(
+    fake: FakeKubernetes, pods: Sequence[NodeProcess]
+) -> None:
+    """The last pod then restarts without an answer from its seeds, but only while its StatefulSet has no other."""
+    last, *surplus = pods
+    with Client(last.grpc, timeout=60) as client:
+        fake.scale(1, SET)
+        for node in surplus:
+            node.signal(signal.SIGTERM)
+            wait_until(lambda: "decommission_refused" in node.output, "the pod is refused")  # noqa: B023
+        client.set("key", "value")
+        client.admin.set_replication_factor(1)
+        assert [node.wait(LEAVE_S) for node in surplus] == [0, 0]
+        assert last.terminate() == 0
+        fake.scale(3, SET)
+        last.start()
+        wait_until(lambda: "no seed has answered" in last.output, "the pod waits")
+        assert not last.is_ready()
+        fake.scale(1, SET)
+        assert client.get("key").value == b"value"
+
+
 def names(nodes: Sequence[NodeProcess]) -> list[str]:
     return [node.name for node in nodes]
 

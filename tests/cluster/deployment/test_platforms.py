@@ -11,7 +11,7 @@ from pathlib import Path
 import grpc
 import pytest
 import support.nodes
-from support.nodes import NodeProcess
+from support.nodes import NodeProcess, node_processes, running_nodes
 from support.ports import free_ports
 
 from ringhold import Client
@@ -162,6 +162,20 @@ def test_a_node_works_on_musl(monkeypatch: pytest.MonkeyPatch) -> None:
         assert "--no-binary protobuf" in cluster.log("node-1")
 
 
+@pytest.mark.ci_variants("1")
+@pytest.mark.parametrize("processes", [1, 2])
+def test_macos_creates_no_node_with_rocksdb(processes: int, tmp_path: Path) -> None:
+    """The refusal leaves the directory free for the engine that it advises."""
+    (node,) = node_processes(tmp_path, 1, ["--engine", "rocksdb", "--processes", str(processes)])
+    node.command_prefix, node.environment = ["env"], imitating("macOS")
+    node.start()
+    assert node.wait() == 1
+    assert "use --engine sqlite" in node.output.splitlines()[-1]
+    node.arguments, node.command_prefix, node.environment = ["--engine", "sqlite", "--partitions", "1"], (), {}
+    with running_nodes([node]):
+        assert node.terminate() == 0
+
+
 @pytest.mark.exhaustive
 @pytest.mark.parametrize(("engine", "synced"), [("sqlite", "-wal"), ("rocksdb", "engine")])
 def test_a_local_cluster_on_macos_empties_the_cache_of_the_drive(engine: str, synced: str, tmp_path: Path) -> None:
@@ -169,6 +183,9 @@ def test_a_local_cluster_on_macos_empties_the_cache_of_the_drive(engine: str, sy
     port, syncs = free_ports(2)[0], tmp_path / "syncs"
     command = [sys.executable, "-m", "ringhold", "dev", "--nodes=1", f"--base-port={port}", f"--data-dir={tmp_path}/d"]
     environment = imitating("macOS") | {"IMITATED_SYNCS": str(syncs), "RINGHOLD_ENGINE": engine}
+    (earlier,) = node_processes(tmp_path / "d", 1, ["--engine", engine])  # macOS opens RocksDB, but creates none
+    with running_nodes([earlier]):
+        assert earlier.terminate() == 0
     with (
         (tmp_path / "dev.log").open("w") as log,
         subprocess.Popen(command, env=environment, stdout=subprocess.PIPE, stderr=log, text=True) as cluster,

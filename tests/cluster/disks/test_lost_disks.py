@@ -41,8 +41,8 @@ INTACT, SHORT, OLD, EMPTY, GONE = Disk
 USUAL = Shape()
 FURTHER_DISASTERS = {
     "rocksdb": (Shape(engine="rocksdb"), [(SHORT, SHORT, SHORT), (INTACT, OLD, EMPTY)]),
-    "no_seeds": (
-        Shape(first_has_seeds=False),
+    "grown": (
+        Shape(is_grown=True),
         [(disk, INTACT, INTACT) for disk in (SHORT, OLD, EMPTY, GONE)]
         + [(OLD, GONE, INTACT), (EMPTY, EMPTY, INTACT), (GONE, GONE, SHORT), (SHORT, SHORT, SHORT)],
     ),
@@ -149,7 +149,7 @@ def check_diagnosis(nodes: Sequence[NodeProcess], without_data: Sequence[str]) -
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("shape", [USUAL, Shape(first_has_seeds=False), Shape(replicas=2)], ids=str)
+@pytest.mark.parametrize("shape", [USUAL, Shape(is_grown=True), Shape(replicas=2)], ids=str)
 def test_the_advice_for_an_unmarked_image_leads_back(history_of: Histories, tmp_path: Path, shape: Shape) -> None:
     """The operator has started a restored directory as it was, and learns of the runbook from the node's last line."""
     nodes = history_of(shape).after_disaster(tmp_path, (OLD, INTACT, INTACT))
@@ -179,7 +179,7 @@ def test_the_runbook_needs_no_start(history_of: Histories, tmp_path: Path, disks
 @pytest.mark.exhaustive
 def test_an_image_of_the_first_node_alone_leads_back(history_of: Histories, tmp_path: Path) -> None:
     """It believes that it has the only replicas, so its error gives the condition under which it may rebuild them."""
-    history = history_of(Shape(first_has_seeds=False))
+    history = history_of(Shape(is_grown=True))
     nodes = history.after_disaster(tmp_path, (GONE, INTACT, INTACT))
     first = nodes[0]
     shutil.copytree(history.folder / "alone", first.data_dir)

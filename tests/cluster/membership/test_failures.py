@@ -1,6 +1,7 @@
 """Crashes, full disks and invalid starts of real nodes."""
 
 import os
+import shutil
 import subprocess
 import threading
 import time
@@ -204,8 +205,14 @@ def test_clusters_of_the_same_name_do_not_merge(tmp_path: Path) -> None:
     with running_nodes([first, second]):
         pass
     second.arguments = ["--seeds", f"{first.http},{second.http}"]
-    with running_nodes([first, second]), client_of([second]) as client:
-        wait_until(lambda: "other_cluster_found" in second.output, "the seed of the other cluster is reported")
+    shutil.copy(first.secret_file, second.secret_file)
+    with running_nodes([first]), client_of([first]) as client:
+        second.start()
+        try:
+            wait_until(lambda: "other_cluster_found" in second.output, "the seed of the other cluster is reported")
+            wait_until(lambda: "no seed has answered" in second.output, "that is no answer")
+        finally:
+            second.kill()
         assert len(client.admin.topology().nodes) == 1
 
 

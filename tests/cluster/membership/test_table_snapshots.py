@@ -13,7 +13,7 @@ from threading import Event
 
 import pytest
 from support.gateways import GatewayClient
-from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
+from support.nodes import node_processes, restart_with_seeds, run_ringhold, running_nodes, wait_until
 
 from ringhold import Client, Tls
 from ringhold.api._internal.wire.channels import open_channel
@@ -112,6 +112,7 @@ def test_a_node_joins_by_tables_although_a_child_is_killed(tmp_path):
         stack.callback(archiver.kill)
         wait_until(lambda: "last point" in run_ringhold("status", "-o", "table", *flags).stdout, "it archives")
         with transacting(client), ThreadPoolExecutor(1) as pool:
+            restart_with_seeds(source, target)
             killing = pool.submit(wait_until, lambda: has_lost_a_table(source), "a table has failed")
             stack.enter_context(running_nodes([target]))
             killing.result()

@@ -88,8 +88,9 @@ async def test_a_pause_loses_no_call(nodes):
 @pytest.mark.full_dose
 async def test_only_a_cluster_that_gains_a_node_renews_its_connections(nodes, tmp_path):
     """It takes five minutes, because the nodes run with their real timers."""
-    first, added = node_processes(tmp_path, 2)
-    first.arguments, added.arguments = FEW_PARTITIONS, [*FEW_PARTITIONS, "--seeds", first.http]
+    first, second, added = node_processes(tmp_path, 3)
+    added.arguments = [*FEW_PARTITIONS, "--seeds", f"{first.http},{second.http}"]
+    first.arguments = second.arguments = [*added.arguments, "--bootstrap-expect", "2"]
 
     async def watch_for(node, seconds, began):
         async with connected(node) as kv, kv.watching() as watch:
@@ -99,7 +100,7 @@ async def test_only_a_cluster_that_gains_a_node_renews_its_connections(nodes, tm
                 await watch.recv_message()  # a token arrives every second
             await kv.check_watch(watch)
 
-    with running_nodes([first]):
+    with running_nodes([first, second]):
         began = asyncio.Event()
         renewed = asyncio.create_task(watch_for(first, 600, began))
         await began.wait()

@@ -89,16 +89,16 @@ def test_scale_to_three(store):
 
 
 def test_scale_to_one(store):
-    """Kubernetes asks for no confirmation, so the log and `health` say that a single copy remains."""
-    assert "too_few_nodes" not in store.log("ringhold-0")
+    """The pods serve until the replication factor lets them go. The last one restarts although no seed answers."""
     with store.writing():
         store.shell("kubectl scale statefulset ringhold --replicas=1")
+        store.plane.wait_until(lambda: "ringhold cluster set rf=" in store.log("ringhold-2"), "a pod is refused")
+        store.shell("kubectl exec ringhold-0 -- ringhold health")
+        store.shell("kubectl exec ringhold-0 -- ringhold cluster set rf=1")
         store.wait_for_pods(1)
-    warning = store.shell("kubectl logs ringhold-0 | grep too_few_nodes | tail -n 1")
-    assert "warning" in warning.lower()
-    assert "single copy" in warning
-    assert "single copy" in store.shell("! kubectl exec ringhold-0 -- ringhold health")
-    assert "TOO_FEW_NODES" in store.shell("! kubectl exec ringhold-0 -- ringhold health -o json")
+    store.shell("kubectl delete pod ringhold-0")
+    store.wait_for_nodes(1)
+    store.shell("kubectl exec ringhold-0 -- ringhold cluster set rf=3")
 
 
 def test_the_autoscaler_of_the_manual_restores_three_pods(store):

@@ -380,6 +380,7 @@ class Machine:
             cluster="simulation",
             seeds=self.environment.seeds,
             bootstrap_expect=self.bootstrap_expect,
+            is_standalone=set(self.environment.seeds) <= {self.http_address} and self.bootstrap_expect <= 1,
             partitions=PARTITIONS,
             replication_factor=REPLICATION_FACTOR_DEFAULT,
             reads=self.reads,

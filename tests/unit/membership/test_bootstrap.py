@@ -16,6 +16,7 @@ from support.ring_nodes import node_record, with_node, with_targets
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.gossip.config import BODY_BYTES_MAX
+from ringhold.gossip.core.member import Member, MemberState
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import OtherCluster
@@ -26,6 +27,7 @@ from ringhold.node.own_records.topology_store import ForeignTopology, TopologySt
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.replica_records import hosted_groups
+from ringhold.ring.changes import admit
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, NodeRecord, NodeState
 
@@ -571,3 +573,77 @@ async def test_empty_seeds_create_a_cluster_only_if_no_possible_member_has_one(h
     assert [node.is_formed for node in seeds] == [not has_survivor] * 3
     assert ("has not admitted this node yet" in seeds[0].bootstrap.waiting_for) == has_survivor
     await network.stop(survivor, *seeds)
+
+
+@virtual_time
+async def test_new_nodes_do_not_stand_in_for_silent_seeds() -> None:
+    """The first seed has lost its disk, and the other two are down while two new nodes start with the same settings."""
+    network = BootstrapNetwork()
+    nodes = [BootstrappingNode(network, name) for name in "ade"]
+    nodes[0].members = [Member(node.settings.node, 1, 1, 1, MemberState.ALIVE, 0) for node in nodes[1:]]
+    for node in nodes:
+        node.start()
+    await pass_time(60)
+    assert nodes[0].store.current is None
+    assert "may have a cluster: b:2, c:2" in nodes[0].bootstrap.waiting_for
+    await network.stop(*nodes)
+
+
+async def restarted_with_seeds(network: BootstrapNetwork, *joining: str) -> BootstrappingNode:
+    """A node that has founded a cluster alone, has admitted the `joining` nodes, and now has the seeds a, b and c."""
+    node = BootstrappingNode(network, "a", expect=1, seeds=())
+    await node.start()
+    for name in joining:
+        await node.store.adopt(admit(node.store.topology, [BootstrappingNode(network, name).settings.node]))
+    await node.crash()
+    node.settings = replace(node.settings, seeds=("a:2", "b:2", "c:2"), bootstrap_expect=0)
+    node.start()
+    await pass_time(60)
+    assert not node.is_formed
+    return node
+
+
+@pytest.mark.parametrize(("joining", "answering"), [("", "b"), ("d", "b"), ("d", "d")])
+@virtual_time
+async def test_a_node_that_could_serve_alone_waits_for_another(joining: str, answering: str) -> None:
+    """An empty seed is enough, and so is a node that was joining."""
+    network = BootstrapNetwork()
+    node = await restarted_with_seeds(network, *joining)
+    assert ("Start d" if joining else "without --seeds") in node.bootstrap.waiting_for
+    other = BootstrappingNode(network, answering, expect=0)
+    other.start()
+    await eventually(lambda: node.is_formed)
+    await network.stop(node, other)
+
+
+@virtual_time
+async def test_a_sole_member_neither_serves_nor_follows_a_cluster_that_has_outgrown_it() -> None:
+    """An empty seed does not outweigh one with a later topology."""
+    network = BootstrapNetwork()
+    node = await restarted_with_seeds(network)
+    member, empty = (BootstrappingNode(network, name, expect=0) for name in "bc")
+    first = node.store.topology
+    member.start()
+    await member.store.join(first, admit(first, [member.settings.node]))
+    empty.start()
+    await pass_time(60)
+    assert "is from before its cluster grew: b knows" in node.bootstrap.waiting_for
+    assert not await node.bootstrap.adopt_newer_topology("b:2")
+    assert (node.is_formed, node.store.topology) == (False, first)
+    await network.stop(node, member, empty)
+
+
+@virtual_time
+async def test_a_standalone_node_joins_no_other_machine() -> None:
+    """The cluster has found and admitted it through gossip. Its next start would be refused."""
+    network = BootstrapNetwork()
+    member, node = BootstrappingNode(network, "a", expect=1, seeds=()), BootstrappingNode(network, "b", 0, ())
+    await member.start()
+    await member.store.adopt(admit(member.store.topology, [node.settings.node]))
+    node.settings = replace(node.settings, is_standalone=True)
+    node.members = [Member(member.settings.node, 1, 1, 1, MemberState.ALIVE, 2)]
+    node.start()
+    await pass_time(60)
+    assert node.store.current is None
+    assert "Start it with --seeds a:2" in node.bootstrap.waiting_for
+    await network.stop(member, node)

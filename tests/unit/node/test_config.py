@@ -170,6 +170,7 @@ def test_the_kubernetes_api_is_found_in_the_environment(tmp_path: Path, monkeypa
         ),
         ({"bootstrap_expect": "3"}, "--bootstrap-expect: 3 nodes that form a cluster together need seeds"),
         ({"bootstrap_expect": "0"}, "--bootstrap-expect: must be a whole number from 1 to 1,000, not '0'"),
+        ({"bootstrap_expect": "1", "seeds": "a:1"}, "--bootstrap-expect: with 1, a node that has lost its disk would"),
         ({"seeds": "a:1,b:1,a:1"}, "--seeds: a:1 is given twice"),
         ({"cluster": ""}, "--cluster: '' is not a name"),
         ({"name": "a b"}, "--name: 'a b' is not a name"),

@@ -63,7 +63,7 @@ def test_a_process_gets_its_share(tmp_path: Path) -> None:
     first, third = (process_config(whole, number, ()) for number in (1, 3))
     assert (first.name, first.data_dir, first.seeds, first.bootstrap_expect) == ("a", tmp_path, whole.seeds, 3)
     assert (third.name, third.host, third.data_dir) == ("a~3", "h", tmp_path / "process-3")
-    assert (third.seeds, third.bootstrap_expect) == (("b:1", "c:1", "a:9001"), None)
+    assert (third.seeds, third.bootstrap_expect) == (("b:1", "c:1", "a:9001"), 3)
     assert (third.grpc, third.http) == ("0.0.0.0:7004", "0.0.0.0:8004")
     assert (third.grpc_address, third.http_address) == ("a:9004", "a:9005")
     assert third.cluster_secret_file == tmp_path / "cluster-secret"

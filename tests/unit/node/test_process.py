@@ -1,5 +1,6 @@
 """How a process derives the settings, the identity and the stop policy of its node."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from ringhold.node.config import NodeConfig
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
 from ringhold.node.datadir.directory import DataDirectory, Identity
+from ringhold.node.process.division import process_config
 from ringhold.node.process.environment import node_settings
 from ringhold.node.process.startup import open_cluster_secrets, start_generation
 from ringhold.node.process.stopping import stop_policy
@@ -83,3 +85,34 @@ def test_a_node_with_seeds_needs_the_secret_of_its_cluster(tmp_path: Path) -> No
     with pytest.raises(ClusterSecretError, match="does not exist"):
         open_cluster_secrets(NodeConfig(data_dir=tmp_path, cluster_secret_file=tmp_path / "missing"))
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_standalone", "founders"),
+    [
+        ({}, True, 1),
+        ({"seeds": "127.0.0.1:50052"}, True, 0),
+        ({"seeds": "localhost:50052", "bootstrap_expect": 1}, True, 1),
+        ({"seeds": "127.0.0.1:50052", "bootstrap_expect": 3}, False, 3),
+        ({"seeds": "127.0.0.1:50054"}, False, 0),
+        ({"seeds": "127.0.0.2:50052"}, False, 0),
+        ({"seeds": "127.0.0.1:50052,127.0.0.1:50054", "processes": 2, "bootstrap_expect": 1}, True, 1),
+        ({"seeds": "127.0.0.1:50056", "processes": 2}, False, 0),
+        ({"advertise_http": "a:1"}, True, 0),
+        ({"advertise_http": "a:1", "seeds": "a:1", "bootstrap_expect": 1}, True, 1),
+    ],
+)
+def test_only_seeds_of_other_machines_count(settings: dict[str, object], is_standalone: bool, founders: int) -> None:
+    """All processes of a machine agree on whether it is standalone, and only the first one founds a cluster."""
+    machine = NodeConfig.model_validate({"data_dir": "d", "name": "a", **settings})
+    found = node_settings(machine, IDENTITY)
+    assert (found.is_standalone, found.bootstrap_expect) == (is_standalone, founders)
+    if machine.processes == 2:
+        second = node_settings(process_config(machine, 2, ()), replace(IDENTITY, name="a~2"))
+        assert (second.is_standalone, second.bootstrap_expect) == (is_standalone, 0)
+
+
+def test_a_seed_beyond_the_counted_processes_prevents_a_cluster_of_one() -> None:
+    """With `auto`, the settings pass while the seed could still be one of the machine's own processes."""
+    config = NodeConfig(data_dir=Path("d"), processes="auto", seeds=("127.0.0.1:50058",), bootstrap_expect=1)
+    assert node_settings(config.model_copy(update={"processes": 1}), IDENTITY).bootstrap_expect == 0

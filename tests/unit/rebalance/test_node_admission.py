@@ -101,7 +101,9 @@ async def leader() -> AsyncIterator[Leader]:
         members=lambda: tuple(members),
         clock=LoopClock(),
         log=log,
+        warn=log,
         replace_after_s=60.0,
+        standalone_name=None,
     )
     replication.replica_set.open(SYSTEM_GROUP)
     supervisor = Supervisor(lambda _, error: failures.append(error))
