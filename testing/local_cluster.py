@@ -190,7 +190,7 @@ class LocalCluster:
         with self.client() as client:
             for quota in client.admin.quotas():
                 client.admin.remove_quota(quota.prefix)
-            client.delete_range(prefix=b"")
+            client.delete_range(whole_cluster=True)
             declare_only(client, [index for index in self._kept_indexes if index.state != "DROPPING"])
 
     def log(self, name: str) -> str:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import inspect
 import os
 import traceback
-import warnings
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
@@ -29,11 +28,15 @@ OTHER_CLUSTER = ("RINGHOLD_CONTEXT", "RINGHOLD_TOKEN", "RINGHOLD_TLS_")
 SESSION_CLUSTER = "ringhold_session_cluster"
 
 
+AT_IMPORT = "<import>"
+
+
 class ClientRedirection:
     """Sends clients without explicit endpoints to the test cluster, even if they already exist.
 
     It lasts until a test without `ringhold_cluster` begins, so it covers wider fixtures and background threads too.
-    A *wider* fixture has a scope above "function". A *stray* call went to another cluster, and gets a warning.
+    A *wider* fixture has a scope above "function". A *stray* call went to another cluster, and fails the tests
+    that rely on it.
     """
 
     def __init__(self) -> None:
@@ -45,6 +48,8 @@ class ClientRedirection:
         """The fixtures of the tests that use `ringhold_cluster`."""
         self.expects_stray_calls = False
         """Whether calls that are not redirected are intended, as in a test without `ringhold_cluster`."""
+        self.stray_calls: dict[str, str] = {}
+        """The descriptions of stray calls, by the fixture that made them, or by AT_IMPORT."""
         self._first_stray_call: tuple[str, int, str] | None = None
         self._target: RedirectTarget | None = None
 
@@ -84,20 +89,14 @@ class ClientRedirection:
                 self._first_stray_call = frame.f_code.co_filename, line, ",".join(endpoints)
                 return
 
-    def warn_of_stray_calls(self, reason: str) -> None:
-        """Reports the first call that missed the test cluster. It never raises: pytest would blame the plugin."""
+    def record_stray_call(self, origin: str, reason: str) -> None:
+        """Keeps the first call since the last record that has missed the test cluster."""
         call, self._first_stray_call = self._first_stray_call, None
         self.expects_stray_calls = True
-        if call is None or not self.shared_fixtures:
-            return
-        from ..api.errors import RingholdWarning
-
-        filename, line, endpoints = call
-        message = f"this call went to {endpoints} instead of the test cluster, because {reason}"
-        try:
-            warnings.warn_explicit(message, RingholdWarning, filename, line)
-        except RingholdWarning as warning:
-            warnings.showwarning(warning, RingholdWarning, filename, line)
+        if call is not None:
+            filename, line, endpoints = call
+            problem = f"{filename}:{line}: this call went to {endpoints} instead of the test cluster, because {reason}"
+            self.stray_calls[origin] = f"{problem}. If you mean that cluster, give the client explicit endpoints"
 
 
 REDIRECTION = ClientRedirection()
@@ -116,6 +115,9 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     if SESSION_CLUSTER in names:
         names.sort(key=lambda name: name != SESSION_CLUSTER)
     REDIRECTION.update(is_wanted=uses_cluster(names))
+    for origin, description in REDIRECTION.stray_calls.items():
+        if uses_cluster(names) and origin in (AT_IMPORT, *names):
+            pytest.fail(description, pytrace=False)
 
 
 def uses_cluster(fixture_names: Sequence[str]) -> bool:
@@ -123,11 +125,11 @@ def uses_cluster(fixture_names: Sequence[str]) -> bool:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Notes the fixtures of the tests that need the test cluster, and reports calls that were made at import."""
+    """Notes the fixtures of the tests that need the test cluster, and the calls that were made at import."""
     for item in session.items:
         if uses_cluster(names := getattr(item, "fixturenames", [])):
             REDIRECTION.shared_fixtures.update(names)
-    REDIRECTION.warn_of_stray_calls("it ran at import: move it into a fixture or your application's startup")
+    REDIRECTION.record_stray_call(AT_IMPORT, "it ran at import: move it into a fixture or your application's startup")
 
 
 def pytest_unconfigure() -> None:
@@ -166,9 +168,12 @@ def set_up_wider_fixture(fixturedef: pytest.FixtureDef[object]) -> Generator[Non
         fixturedef.addfinalizer(lambda: teardown.enter_context(REDIRECTION.for_fixture()))
         return
     # The test that needs it first uses the developer's cluster on purpose, and may need the fixture's records there.
+    fixturedef.addfinalizer(lambda: REDIRECTION.stray_calls.pop(name, None))
     REDIRECTION.expects_stray_calls = name not in REDIRECTION.shared_fixtures
     yield
-    REDIRECTION.warn_of_stray_calls(f"{name!r} was set up before `ringhold_cluster`: let it use `{SESSION_CLUSTER}`")
+    REDIRECTION.record_stray_call(
+        name, f"{name!r} was set up before `ringhold_cluster`: let it use `{SESSION_CLUSTER}`"
+    )
 
 
 @pytest.fixture(scope="session")

@@ -6,6 +6,9 @@ from ..limits import Limits
 
 KEY_BYTES_MAX = Limits().key_bytes_max
 
+WILDCARD_ENDS = ("/*", ":*", "/%", ":%")
+"""The ends of a prefix that is meant as a pattern, as in Redis or SQL."""
+
 
 def prefix_end(prefix: bytes) -> bytes:
     r"""The lowest key that is above all keys with a prefix. Empty if there is none.

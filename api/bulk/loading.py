@@ -17,6 +17,7 @@ from .._internal.batch_sizes import BatchSizes
 from .._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..client import Client, RequestOutcome, Set
 from ..client import OperationResult as Result
+from ..client.operations import literal_ttl
 from ..errors import DuplicateValue, InDoubt, InvalidRequest, Reason, RingholdError, error_for
 from ..limits import MIB
 from .rows import BadRow, NewRecord
@@ -277,7 +278,7 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
         return [store_one(client, records[0])]
     try:
         results = client.batch(
-            [Set(it.key, it.value, it.indexes, ttl=it.ttl_s, if_absent=it.if_absent) for it in records],
+            [Set(it.key, it.value, it.indexes, ttl=literal_ttl(it.ttl_s), if_absent=it.if_absent) for it in records],
             raise_on_error=False,
         )
     except InvalidRequest:
@@ -296,7 +297,9 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
 
 def store_one(client: Client, record: NewRecord) -> Result:
     try:
-        return client.set(record.key, record.value, record.indexes, ttl=record.ttl_s, if_absent=record.if_absent)
+        return client.set(
+            record.key, record.value, record.indexes, ttl=literal_ttl(record.ttl_s), if_absent=record.if_absent
+        )
     except RingholdError as error:
         return error
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar,
 
 from .._internal.arguments import parse_endpoints
 from .._internal.host.files import plain_utf8
+from .._internal.keys import WILDCARD_ENDS
 from ..limits import MIB
 from .endpoints import check_endpoints
 from .errors import UsageError, cannot_read
@@ -124,6 +125,13 @@ def addresses_of(settings: "ConnectionSettings") -> tuple[str, ...]:
 def as_bytes(argument: str) -> bytes:
     """The bytes of a command-line argument, which need not be valid text."""
     return os.fsencode(argument)
+
+
+def without_wildcard(prefix: str | None) -> str | None:
+    """Check the value of a --prefix for keys. The client would take it literally, and select nothing."""
+    if prefix is not None and prefix.endswith(WILDCARD_ENDS):
+        raise UsageError("--prefix is not a pattern: omit the wildcard at its end")
+    return prefix
 
 
 def read_input(path: str, what: str) -> bytes:

@@ -7,7 +7,7 @@ batch or a transaction. Applications' pickles name this module, so it keeps its 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from time import time
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
@@ -40,6 +40,7 @@ from .._internal.indexes.index_values import (
     encode_index_value,
 )
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
+from .._internal.wording import worded
 from ..errors import InvalidRequest, Reason
 from ..proto.ringhold.v1 import kv_pb2
 
@@ -244,6 +245,8 @@ class Patch(Conditional):
 
         edits.merge = merge_text(self.merge)
         fill_edits(edits, {name: getattr(self, name) for name in EDIT_NAMES})
+        if self.ttl is not None:
+            checked_ttl_ms(self.ttl)
         fill_new_ttl(edits, self.ttl, self.keep_ttl)
 
 
@@ -420,20 +423,25 @@ def check_edit_names(edits: Mapping[str, object]) -> None:
 
 
 def checked_ttl_ms(ttl: Duration) -> int:
-    """Warns of a TTL that, read as a Unix time, lies within a year from now."""
+    """Refuses a number that, read as a Unix time, lies within a year from now. A timedelta is certainly a duration."""
     ttl_ms = to_ttl_ms(ttl)
     year_ms = 366 * 86_400_000
-    if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms:
-        from .._internal.application_warnings import warn_application  # an application without warnings starts faster
-
-        warn_application("ttl looks like a Unix time, so the record expires in decades: pass the seconds from now")
+    if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms and not isinstance(ttl, timedelta):
+        remedy = worded(python="pass the seconds from now, or a timedelta", command="give the time from now")
+        message = f"the TTL looks like a Unix time, so the record would expire in decades: {remedy}"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
     return ttl_ms
+
+
+def literal_ttl(ttl_s: float | None) -> timedelta | None:
+    """A TTL that is stored or already checked, in the form that `checked_ttl_ms` never takes for a Unix time."""
+    return None if ttl_s is None else timedelta(seconds=ttl_s)
 
 
 def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
     """Checks the TTL arguments of a patch that creates no record."""
     if ttl is not None:
-        to_ttl_ms(ttl)  # a collection may use it only after some pages
+        checked_ttl_ms(ttl)  # a collection may use it only after some pages
     if check_bool("keep_ttl", keep_ttl) and ttl is not None:
         message = "the ttl of a patch is for the record that upsert creates; to replace a TTL, add keep_ttl=False"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)

@@ -216,18 +216,15 @@ class Resolution:
 class TransactionResult(Generic[Value]):
     """Whether all comparisons held, and the result of each operation that was executed.
 
-    A Get returns a Record or None, an Increment returns the new number, and other writes return a version.
+    A Get returns a Record or None, an Increment returns the new number, and other writes return a version. The
+    result is true only if it has `succeeded`.
     """
 
     succeeded: bool
     results: tuple[Record[Value] | int | None, ...]
 
     def __bool__(self) -> bool:
-        if not self.succeeded:
-            from .._internal.application_warnings import warn_application  # a program without warnings starts faster
-
-            warn_application("a TransactionResult is true even if a comparison failed: test its `succeeded`")
-        return True
+        return self.succeeded
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ import math
 import operator
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import islice, takewhile
 from typing import Any
 
@@ -233,7 +233,7 @@ def refreshes(records: Iterable[Record]) -> Iterator[Touch]:
     """Starts the TTLs of items again, unless they were replaced since they were read."""
     for record in records:
         if record.ttl_s is not None and (ttl_s := item_of(record).ttl_s) is not None:
-            yield Touch(record.key, ttl_s, if_version=record.version)
+            yield Touch(record.key, timedelta(seconds=ttl_s), if_version=record.version)
 
 
 def similarity(unit: Sequence[float], vectors: Sequence[bytes]) -> float | None:

@@ -209,6 +209,8 @@ class Dispatcher:
                 self._until_sample = self._observer.begin(method, message, caller, deadline, arrived_at)
             if (user := caller.permissions) is not None:
                 self._access.authorize(method, message, caller)
+            if method.check_stock_request is not None and caller.is_stock_client:
+                method.check_stock_request(message)
             adapts_to_old_clients = method.for_unnamed is not None
             handler = self._handler_for(method, request, caller) if adapts_to_old_clients else self.handlers[method]
             if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header

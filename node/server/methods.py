@@ -44,7 +44,7 @@ from ..query.planning.selection_ranges import check_lengths
 from ..rebalance.admin_commands import AdminCommands
 from ..transactions.requests import check_transaction_size
 from ..transactions.turns import check_key_count
-from . import deprecated, earlier_clients
+from . import deprecated, earlier_clients, whole_cluster
 from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
@@ -115,6 +115,8 @@ class Method(AccessPolicy):
     """Like `for_unnamed`, but for a client of 0.4.0. It requires `for_unnamed`."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
+    check_stock_request: Callable[[Any], None] | None = None
+    """Refuses from a stock gRPC client what REST and Ringhold's own clients refuse before they send it."""
     long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
     """The reason for a list that is too long even to be parsed."""
 
@@ -181,7 +183,8 @@ METHODS: Final = {method.name: method for method in (
            unwrap=with_plain_match),
     # DeleteRange needs the read permission because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
-             check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match),
+             check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match,
+             check_stock_request=whole_cluster.check_range),
     mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_matches, node.secrets),
              check=rights.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
@@ -203,6 +206,7 @@ METHODS: Final = {method.name: method for method in (
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
     mutation(f"{QUERIES}/DeleteByCriteria", queries_pb2.DeleteByCriteriaRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_by_criteria, node.secrets),
+             check_stock_request=whole_cluster.check_criteria,
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries"),
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),

@@ -126,7 +126,8 @@ class DeleteRange(Query):
         return cls(Keys.draw(palette), palette.dice.chance(0.2))
 
     async def send(self, session: Session) -> Any:
-        return await session.client.delete_range(**self.keys.arguments(), dry_run=self.dry_run)
+        options = {"whole_cluster": self.keys.prefix == b"", "dry_run": self.dry_run}
+        return await session.client.delete_range(**self.keys.arguments(), **options)
 
     def expect(self, model: Model, world: World) -> Any:
         keys = self.keys.of(model)

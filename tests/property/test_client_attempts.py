@@ -213,7 +213,8 @@ def test_an_unknown_outcome_of_a_change_is_never_reported_as_known(
 operations = st.lists(
     st.one_of(
         st.builds(Get, keys),
-        st.builds(Set, keys, st.just(b"v"), request_id=st.sampled_from([None, b"own"])),
+        st.builds(Set, keys, st.just(b"v")),
+        st.builds(Set, keys, st.just(b"v"), request_id=st.just(b"own"), anchor=st.just(7_000)),
         st.builds(Delete, keys, if_present=st.booleans()),
         st.builds(Increment, keys, if_version=st.none() | st.integers(1, 3)),
     ),
@@ -221,13 +222,12 @@ operations = st.lists(
 )
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 @given(operations=operations, timeout_s=deadlines, script=scripts, seed=st.integers(0, 9))
 def test_a_batch_retries_whole_commands_and_ends_within_its_deadline(
     operations: list[Any], timeout_s: float, script: list[Any], seed: int
 ) -> None:
     """Every operation has one result."""
-    (call,) = new_core(seed).batch(operations, b"shared", timeout_s).calls
+    (call,) = new_core(seed).batch(operations, None, timeout_s).calls
     run = BatchRun(call, script)
     assert run.now <= 100.0 + timeout_s + 1e-6
     if isinstance(run.end, Finish):

@@ -10,7 +10,6 @@ import json
 import sys
 from dataclasses import dataclass
 from datetime import date
-from decimal import Decimal
 
 import ringhold as r
 
@@ -184,7 +183,6 @@ LEVEL_2 = {
     "batch_patch": lambda c, k: batch(c, r.Patch(k, {"n": 2})) and json.loads(c.get(k).value) == {"n": 2},
     "transact_patch": lambda c, k: c.transact().then(r.Patch(k, {"n": 2})).commit() and c.get(k).value != VALUE,
     "compare_field": lambda c, k: not c.transact().when(r.CompareField(k, "n", ">", 1)).commit().succeeded,
-    "compare_decimal": lambda c, k: c.transact().when(r.CompareField(k, "n", "<", Decimal("1.5"))).commit().succeeded,
     "over_partitions": lambda c, k: c.transact().then(*(r.Set(each, "") for each in spread(k))).commit().succeeded,
     "consistent": lambda c, k: c.get_many([k, *spread(k)], consistent=True),
     "transaction": lambda c, k: [c.transaction(lambda t: t.set(k, t.get(k).value * 2))] and c.get(k).value == VALUE * 2,

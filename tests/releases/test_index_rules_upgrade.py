@@ -65,7 +65,7 @@ def test_an_index_keeps_its_rules_until_it_is_rebuilt(tmp_path):
         run_old_program()
         client.create_index("other", prefix="other/", fields=["a:default=1"])
         command("backup", "create", str(tmp_path / "backups"))
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         for each in client.list_indexes():
             client.drop_index(each.name)
         command("backup", "restore", str(tmp_path / "backups"))

@@ -9,7 +9,7 @@ from releases.test_page_tokens import upgrade
 from support.nodes import node_processes, running_nodes
 from support.releases import RELEASE_0_4
 
-from ringhold import Client, RaiseFeatureLevel, Set
+from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
 
 pytestmark = pytest.mark.exhaustive
 
@@ -53,20 +53,14 @@ def test_a_pattern_warns_before_the_upgrade_and_its_token_survives(tmp_path):
                 [Set(key, json.dumps({"name": "Zoë" if int(key) % 2 else "Ann", "visits": 1})) for key in KEYS]
             )
         with Client([old.grpc], timeout=60) as client:
-            for delete in (words(client).delete, lambda: client.delete_range(prefix="", filter=WORD)):
-                with pytest.raises(UserWarning, match="read as PCRE"):  # in tests, a warning is an error
+            for delete in (words(client).delete, lambda: client.delete_range(whole_cluster=True, filter=WORD)):
+                with pytest.raises(Unsupported, match="a compiled pattern"):
                     delete()
-            with pytest.warns(UserWarning, match="read as PCRE"):
-                assert [each.key for each in words(client)] == KEYS[::2]
-            page = words(client, limit=1)
-            with pytest.warns(UserWarning, match="read as PCRE"):
-                assert [each.key for each in page] == KEYS[:1]
             assert client.query({"name": re.compile("Z..$")}, allow_scan=True).count() == 4
             token = check_collection(client)
             upgrade(old)
             client.admin.change(RaiseFeatureLevel())
         with Client([old.grpc], timeout=60) as client:
-            assert [each.key for each in words(client, page_token=page.next_page_token)] == KEYS[1:]
             assert len(list(words(client.collection(Person, prefix=""), page_token=token))) == len(KEYS) - 1
             check_collection(client)
             assert words(client).patch({"seen": True}) == len(KEYS)

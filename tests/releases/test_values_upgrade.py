@@ -1,6 +1,5 @@
 """What 0.3.0 reads in another way waits for feature level 4, and its indexes keep their entries (P14, P15)."""
 
-from contextlib import nullcontext
 from decimal import Decimal
 from uuid import UUID
 
@@ -9,7 +8,7 @@ from releases import values_program
 from support.nodes import node_processes, run_ringhold, running_nodes
 from support.releases import RELEASE_0_3
 
-from ringhold import Client, CompareField, DuplicateValue, InvalidRequest, Patch, RaiseFeatureLevel, Unsupported
+from ringhold import Client, DuplicateValue, InvalidRequest, Patch, RaiseFeatureLevel, Unsupported
 
 STORED = {"a.b": 1, "prices": [1.5], "total": "20.90", "laps": [5]}
 ESCAPED = {"add": {r"a\.b": 1}}
@@ -43,20 +42,10 @@ def assert_released_edits_work(client):
     records.delete("each")
 
 
-def assert_a_name_can_end_in_a_backslash(client, expectation):
-    records = client.with_codec("json")
-    records.set("each", {"a\\": {"b": 0}})
+def assert_escaped_dots_are_refused(client):
     for patch in PATCHES:
-        with expectation():
+        with pytest.raises(Unsupported, match="escaped dot"):
             patch(client, ESCAPED)
-    with expectation():
-        assert client.transact().when(CompareField("each", r"a\.b", "==", len(PATCHES))).commit().succeeded
-    assert records.get("each").value == {"a\\": {"b": len(PATCHES)}}
-    records.delete("each")
-
-
-def warning_of_escapes():
-    return pytest.warns(UserWarning, match="escaped dot")
 
 
 def assert_all_are_refused(client):
@@ -79,7 +68,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         records.set("list", STORED)
         records.set("object", {"laps": {"0": 7}})
         client.create_index("lap", fields=["laps.0"], unique=True)
-        assert_a_name_can_end_in_a_backslash(client, warning_of_escapes)
+        assert_escaped_dots_are_refused(client)
         assert_released_edits_work(client)
         for call in WITH_ZONES:
             with pytest.raises(InvalidRequest, match="the zone 'Europe/Berlin"):
@@ -91,7 +80,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         node.start()
         node.wait_until_ready()
         assert_all_are_refused(client)
-        assert_a_name_can_end_in_a_backslash(client, warning_of_escapes)
+        assert_escaped_dots_are_refused(client)
         assert_released_edits_work(client)
         client.patch("list", remove={"prices": [2]}, minimum={"total": Decimal(100)})
         assert records.get("list").value == STORED
@@ -102,7 +91,6 @@ def test_new_meanings_wait_for_the_level(tmp_path):
             call(client)
         assert_released_edits_work(client)
         with Client([node.grpc], timeout=60) as knowing_the_level:
-            assert_a_name_can_end_in_a_backslash(knowing_the_level, nullcontext)
             for edit in EDITS:
                 knowing_the_level.patch("list", **edit)
         assert records.get("list").value == STORED | {"a.b": 2, "prices": []}
@@ -130,5 +118,5 @@ def test_what_was_right_in_0_3_works_with_the_clients_and_nodes_of_both(tmp_path
         assert ended.returncode == 0, ended.stderr
         with pytest.warns(UserWarning, match="what is stored|serializer writes it|index of its strings"):
             values_program.use_collection(client)
-        with warning_of_escapes() if release else nullcontext():
+        if release is None:
             values_program.use_patches(client)

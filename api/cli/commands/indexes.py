@@ -10,7 +10,7 @@ from ...errors import RingholdError
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
 from ..index_hints import note_empty_build, note_unknown_fields
-from ..options import ClientOptions, as_bytes
+from ..options import ClientOptions, as_bytes, without_wildcard
 from ..output import count_text
 from ..views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
 from .records import PANEL, confirm_or_fail
@@ -51,7 +51,10 @@ def create_index(
             ":zone=UTC. A leading - makes the field descending.",
         ),
     ],
-    prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",
+    prefix: Annotated[
+        str,
+        option("--prefix P", "Index only records whose keys start with P. Default: all.", callback=without_wildcard),
+    ] = "",
     unique: Annotated[bool, option("--unique", "Refuse a write that would give two records the same value.")] = False,
     filter: Annotated[str | None, option("--filter JSON", "Index only the records that match this filter.")] = None,
     wait: Annotated[bool, option("--wait", "Return when the existing records are indexed.")] = False,
@@ -112,7 +115,10 @@ def rebuild_index(
     fields: Annotated[
         list[str] | None, option("--field PATH[:TYPE]", "Replace all fields. Repeat it for a compound index.")
     ] = None,
-    prefix: Annotated[str | None, option("--prefix P", "Index the records whose keys start with P instead.")] = None,
+    prefix: Annotated[
+        str | None,
+        option("--prefix P", "Index the records whose keys start with P instead.", callback=without_wildcard),
+    ] = None,
     unique: Annotated[bool | None, option("--unique/--no-unique", "Add or remove the unique constraint.")] = None,
     filter: Annotated[str | None, option("--filter JSON", "Index the records that match this; {} for all.")] = None,
     wait: Annotated[bool, option("--wait", "Return when queries use the new index.")] = False,

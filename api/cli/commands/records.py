@@ -14,7 +14,7 @@ from ...errors import format_key
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, read_input
+from ..options import ClientOptions, as_bytes, read_input, without_wildcard
 from ..output import (
     OutputFormat,
     OutputView,
@@ -50,7 +50,7 @@ COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan"
 """Commands of etcdctl and redis-cli, and what an error message suggests for them."""
 
 Key = Annotated[str, argument("KEY", "The key of the record.")]
-KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.")]
+KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.", callback=without_wildcard)]
 Stale = Annotated[bool, option("--stale", "Read from any replica, and report how stale the result may be.")]
 Ttl = Annotated[str, option("--ttl TIME", f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")]
 IfPresent = Annotated[bool, option("--if-present", "Only if the key exists.")]
@@ -220,6 +220,7 @@ def delete_records(
     if_version: IfVersion = None,
     previous: Previous = False,
     keys: KeySelection,
+    whole_cluster: Annotated[bool, option("--all", "Select all keys of the cluster.")] = False,
     filter: FilterText = None,
     dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
     yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False,
@@ -229,15 +230,18 @@ def delete_records(
     Succeeds if the key does not exist. The exit code is 6 if a condition is not met. The records of a prefix or a range
     are counted first, and deleted if you confirm it. They are not deleted in one atomic step.
     """
-    if (key is None) == (keys == KeySelection()):
-        raise UsageError("give either a KEY, or --prefix, or --from and --to")
+    if (key is not None) + (keys != KeySelection()) + whole_cluster != 1:
+        raise UsageError("give either a KEY, or --prefix, or --from and --to, or --all")
+    if keys in (KeySelection(prefix=""), KeySelection(start=""), KeySelection(after="")):
+        raise UsageError("an empty --prefix or bound covers the whole cluster: if you mean that, give --all instead")
     if key is None and (if_present or if_version or previous):
         raise UsageError("--if-present, --if-version and --previous need a KEY")
     if key is not None and (dry_run or filter is not None):
         raise UsageError(f"{'--dry-run' if dry_run else '--filter'} needs --prefix, or --from and --to")
     if if_present and if_version:
         raise UsageError("give only one of --if-present and --if-version")
-    name, selection = None if key is None else as_bytes(key), {**keys.arguments(), "filter": filter}
+    name = None if key is None else as_bytes(key)
+    selection = {**keys.arguments(), "filter": filter, "whole_cluster": whole_cluster}
     with options.connect() as client:
         if name is not None and previous:
             version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)

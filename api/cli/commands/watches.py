@@ -4,6 +4,7 @@ from pathlib import Path
 from typing import Annotated
 
 from ..._internal.arguments import NoDefault
+from ..._internal.keys import WILDCARD_ENDS
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import leading_values, query_value
@@ -54,6 +55,8 @@ def watch_records(
 
     if (key, prefix, index).count(None) < 2:
         raise UsageError("give either a KEY, or --prefix, or --index")
+    if key is not None and key.endswith(("/", *WILDCARD_ENDS)):
+        raise UsageError("a KEY is a single record: to watch the keys that start with it, give --prefix")
     if kind is not None and index is None:
         raise UsageError("--type needs --index")
     if leading is not None and index is None:

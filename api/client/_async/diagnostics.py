@@ -180,8 +180,6 @@ class AsyncDiagnostics:
 
     async def after_result(self, result: object) -> None:
         """Checks the filter: all of its fields after an empty result, and otherwise only the negated ones."""
-        if not result and self.may_sample and not self.has_model:
-            call_rules.check_prefix(self.scope.prefix)
         if self.is_enabled:
             await self._check_fields(each for each in self._filter_fields().values() if each.is_negated or not result)
 

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeVar
 
-from ..._internal.application_warnings import warn_application
+from ...errors import InvalidRequest, Reason
 from .._core.pages import Pages
 from ..results import (
     Found,
@@ -27,6 +27,7 @@ class AsyncResults(AsyncIterator[Item]):
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the application has not."""
         self._token_of_ahead: str | None = None
+        self._is_ahead_of_page = False  # whether that result is the first of a page with a limit
         self._diagnostics: AsyncDiagnostics | None = None
 
     def __repr__(self) -> str:
@@ -41,7 +42,7 @@ class AsyncResults(AsyncIterator[Item]):
 
     async def _read_ahead(self) -> bool:
         if not self._has_results:
-            self._token_of_ahead = self._next_token()
+            self._token_of_ahead, self._is_ahead_of_page = self._next_token(), self._pages.is_unread_page
             async for first in self:
                 self._ahead.append(first)
                 break
@@ -71,10 +72,12 @@ class AsyncResults(AsyncIterator[Item]):
     def next_page_token(self) -> str | None:
         """The `page_token` that continues after the last result returned, or None if no more results can follow.
 
+        With a `limit`, reading it before the first result raises InvalidRequest, because it would repeat this page.
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
-        if self._pages.is_unread_page:
-            warn_application("next_page_token was read before the results, so it repeats this page: iterate first")
+        if self._pages.is_unread_page or (self._ahead and self._is_ahead_of_page):
+            message = "next_page_token is not known before the results: iterate over the page first"
+            raise InvalidRequest(Reason.QUERY_INVALID, message)
         return self._next_token()
 
     def _next_token(self) -> str | None:

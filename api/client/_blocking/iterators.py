@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from typing import Any, TypeVar
 
-from ..._internal.application_warnings import warn_application
+from ...errors import InvalidRequest, Reason
 from .._core.pages import Pages
 from ..results import (
     Found,
@@ -28,6 +28,7 @@ class Results(Iterator[Item]):
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the application has not."""
         self._token_of_ahead: str | None = None
+        self._is_ahead_of_page = False  # whether that result is the first of a page with a limit
         self._diagnostics: Diagnostics | None = None
 
     def __repr__(self) -> str:
@@ -42,7 +43,7 @@ class Results(Iterator[Item]):
 
     def _read_ahead(self) -> bool:
         if not self._has_results:
-            self._token_of_ahead = self._next_token()
+            self._token_of_ahead, self._is_ahead_of_page = self._next_token(), self._pages.is_unread_page
             for first in self:
                 self._ahead.append(first)
                 break
@@ -72,10 +73,12 @@ class Results(Iterator[Item]):
     def next_page_token(self) -> str | None:
         """The `page_token` that continues after the last result returned, or None if no more results can follow.
 
+        With a `limit`, reading it before the first result raises InvalidRequest, because it would repeat this page.
         The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
-        if self._pages.is_unread_page:
-            warn_application("next_page_token was read before the results, so it repeats this page: iterate first")
+        if self._pages.is_unread_page or (self._ahead and self._is_ahead_of_page):
+            message = "next_page_token is not known before the results: iterate over the page first"
+            raise InvalidRequest(Reason.QUERY_INVALID, message)
         return self._next_token()
 
     def _next_token(self) -> str | None:

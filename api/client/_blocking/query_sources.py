@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from ..._internal.application_warnings import warn_after_write, warn_application
 from ..._internal.indexes.sort_orders import GAP_CAUSES
+from ..._internal.wire.whole_cluster import selects_all_records, whole_cluster_refusal
 from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import (
@@ -221,6 +222,12 @@ class StoredSource(QuerySource):
         return self
 
     def delete(self) -> int:
+        if selects_all_records(self._criteria):
+            raise whole_cluster_refusal(
+                worded(
+                    python="call the client's delete_range(whole_cluster=True)", command="run `ringhold delete --all`"
+                )
+            )
         self.diagnostics.before_bulk_write()
         request = DeleteByCriteriaRequest(criteria=self._criteria)
         return delete_pages(sender_of(self._client), request, self._timeout_s)

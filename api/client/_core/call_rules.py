@@ -1,7 +1,6 @@
-"""Warns of mistakes that the arguments of a call show by themselves. No I/O."""
+"""Refuses mistakes that the arguments of a call show by themselves. No I/O."""
 
 import json
-import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
@@ -10,6 +9,7 @@ from typing import Any
 from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import NoDefault, Text, check_bool, to_bytes
 from ..._internal.indexes.index_fields import IndexField
+from ..._internal.keys import WILDCARD_ENDS
 from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
@@ -17,9 +17,7 @@ from ..operations import AnyOf, Between, Patch
 DEPTH_MAX = 8
 """How deep a patch is examined. It may even contain itself."""
 
-_WILDCARD = re.compile(rb"[/:][*%]\Z")
-_REPEATED_PREFIX = re.compile(rb"([A-Za-z_]{3,}[/:])\1")
-_REPEATED_PREFIX_TEXT = "the prefix is {}: a view or a collection adds its own prefix, so omit it"
+_AS_BYTES = "If you mean it literally, pass it as bytes"
 _UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
 
 
@@ -64,6 +62,7 @@ def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> 
 
 def view_prefix(prefix: Text, require_separator: bool) -> bytes:
     """Returns the prefix of a view or a collection, which owns every key that starts with it."""
+    check_prefix(prefix)
     text = to_bytes("prefix", prefix)
     if check_bool("require_separator", require_separator) and ends_in_word(text):
         raise InvalidRequest(
@@ -85,33 +84,25 @@ def ends_in_word(prefix: bytes) -> bool:
     return category(last)[0] in "LNM"
 
 
-def check_prefix(prefix: Text | None) -> None:
-    """Warns of a prefix that ends in a wildcard or is doubled. Called if it selects no record, or none yet."""
-    text = to_bytes("prefix", prefix or b"")
-    if _WILDCARD.search(text):
-        remedy = f"use {prefix_argument()} without the wildcard"
-        warn_application(f"{format_key(text)} is taken literally, not as a pattern: {remedy}")
-    elif _REPEATED_PREFIX.fullmatch(text):
-        template = worded(python=_REPEATED_PREFIX_TEXT, command="the prefix is {}, which has the same part twice")
-        warn_application(template.format(format_key(text)))
+def check_prefix(prefix: object, view: bytes = b"") -> None:
+    """Refuses a str that ends in a wildcard, or that repeats the prefix of its `view`. Bytes are always literal."""
+    if not isinstance(prefix, str):
+        return
+    if prefix.endswith(WILDCARD_ENDS):
+        message = f"the prefix {prefix!r} is not a pattern: omit the wildcard. {_AS_BYTES}"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+    if view.endswith((b"/", b":")) and to_bytes("prefix", prefix) == view:
+        message = f"a view or a collection adds its own prefix {prefix!r}, so omit it. {_AS_BYTES}"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
-def prefix_argument() -> str:
-    return worded(python="prefix=", command="--prefix")
-
-
-def check_watch(key: bytes, prefix: bytes) -> None:
-    """Warns of a likely mistake in the key or prefix of a watch, which would otherwise just stay silent."""
-    check_prefix(key or prefix)
-    if key.endswith(b"/"):
-        remedy = f"for the keys under it, use {prefix_argument()}"
-        warn_application(f"the watch is for the single key {format_key(key)}: {remedy}")
-
-
-def warn_of_doubled_view_prefix(doubled: bytes) -> None:
-    """Warns of a doubled prefix such as "de/de/", which `check_prefix` accepts because it doesn't know the view."""
-    if doubled.endswith((b"/", b":")) and not _REPEATED_PREFIX.fullmatch(doubled):
-        warn_application(_REPEATED_PREFIX_TEXT.format(format_key(doubled)))
+def check_watched_key(key: object) -> None:
+    """Refuses a str that looks like a prefix, whose watch would just stay silent."""
+    if isinstance(key, str) and key.endswith(("/", *WILDCARD_ENDS)):
+        message = (
+            f"this would watch the single key {key!r}: for many keys, pass prefix={key.rstrip('*%')!r}. {_AS_BYTES}"
+        )
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def check_update_operators(merge: Mapping[Any, object]) -> None:
@@ -126,9 +117,9 @@ def check_update_operators(merge: Mapping[Any, object]) -> None:
         warn_application(f"the patch stores {names[0]!r} as a field, because a merge patch has no operators: {remedy}")
 
 
-def warn_of_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
-    """Warns of index fields in a dict or a set. It can't refuse them: applications redeclare indexes at each start."""
-    if isinstance(fields, Mapping) and -1 in fields.values():
-        warn_application('the directions in a dict of index fields are ignored: pass a list like ["team", "-points"]')
+def check_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:
+    """Refuses index fields whose directions or order would be lost."""
+    if isinstance(fields, Mapping) and any(direction != 1 for direction in fields.values()):
+        raise TypeError('index fields take no directions in a dict: pass a list like ["team", "-points"]')
     if isinstance(fields, set | frozenset) and len(texts) > 1:
-        warn_application("a set of index fields has a different order in each process: pass a list")
+        raise TypeError("a set of index fields has a different order in each process: pass a list")

@@ -47,7 +47,7 @@ from .cluster_operations import ClusterOperation
 from .config import ClientConfig
 from .outside_calls import note_bulk_request, note_query, noted
 from .pages import Pages
-from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, warn_of_missing_anchor
+from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id
 from .routing import Prober, Routing
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of
@@ -193,13 +193,8 @@ class ClientCore:
         if not keys:
             raise InvalidRequest(Reason.TRANSACTION_INVALID, "the transaction has no comparison and no operation")
         parse, timeout_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout)
-        kind: type[MutationCall[Any]] = MutationCall
-        if any(each.HasField("relation") for each in request.when):
-            from .decimal_comparisons import DecimalTransactionCall, decimal_relations
-
-            kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
         request_id = self._request_id(request_id, anchor)
-        call = kind(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
+        call = MutationCall(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
         return noted(self.routing, request, call.with_other_keys(keys[1:]))
 
     def ticket(self) -> "TurnTicket":
@@ -349,6 +344,7 @@ class ClientCore:
 
 
 def check_repetition(request_id: object, anchor: int | None) -> None:
-    """Warns if an application passes the request id of an InDoubt without its anchor."""
+    """Refuses the request ID of an InDoubt without its anchor, which would be another write."""
     if not anchor and isinstance(request_id, bytes) and is_drawn(request_id):
-        warn_of_missing_anchor("if the client generated the ID")
+        message = "this request_id without an anchor could apply the write twice: also pass the anchor of the InDoubt"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)

@@ -22,7 +22,7 @@ from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_oth
 from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
-from .call_rules import warn_of_index_fields
+from .call_rules import check_index_fields
 
 
 class DeclaredIndexState(StrEnum):
@@ -218,7 +218,7 @@ def field_texts(fields: Iterable[str]) -> list[str]:
     for text in texts:
         if not isinstance(text, str):
             raise wrong_type("a field", 'a str like "points", or "-points" for descending order', text)
-    warn_of_index_fields(fields, texts)
+    check_index_fields(fields, texts)
     return list(map(with_resolved_zone, texts))
 
 

@@ -109,6 +109,12 @@ def _needs_level(feature: str, level: int) -> RingholdError:
     return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(level)})
 
 
+def below_level(feature: str, level: int) -> RingholdError:
+    """The client's own refusal of a request that the cluster would misread."""
+    message = f"{feature} needs feature level {level}: {HOW_TO_UPGRADE}"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(level)})
+
+
 def _with_transaction_limit(error: RingholdError, request: Message) -> RingholdError:
     """Names the size limit of transactions, because the transport refuses a very large one before a node can."""
     has_writes = isinstance(request, kv_pb2.TransactRequest) or getattr(request, "own_writes", None)
@@ -209,26 +215,22 @@ def fit_edits_to_level(feature_level: int, request: Message) -> None:
     if type(request) not in _REQUESTS_WITH_PATHS:
         return
     if feature_level:
-        _warn_of_escaped_dots(request)
+        _refuse_escaped_dots(request)
     for edits in edits_of(request):
         from ..._internal.documents.edits import fit_to_level  # an application without edits starts faster
 
         fit_to_level(edits, feature_level)
 
 
-def _warn_of_escaped_dots(request: Message) -> None:
-    """Warns that earlier nodes split a path at an escaped dot. Refusing would break names that end in a backslash."""
+def _refuse_escaped_dots(request: Message) -> None:
+    """Earlier nodes would split a path at an escaped dot, and change another field."""
     all_edits = [request.edits] if isinstance(request, PatchMatchesRequest) else edits_of(request)
     paths = [edit.path for each in all_edits for edit in each.fields]
     paths += [path for each in _patches_of(request) for path in each.add]
     if isinstance(request, kv_pb2.TransactRequest):
         paths += [each.relation.field for each in request.when]
     if any(map(has_escaped_dot, paths)):
-        from ..._internal.application_warnings import warn_application
-
-        warn_application(
-            f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}"
-        )
+        raise below_level("a path with an escaped dot", VALUES_LEVEL)
 
 
 def edits_of(request: Message) -> list[kv_pb2.Edits]:
@@ -248,19 +250,14 @@ def _patches_of(request: Message) -> list[kv_pb2.PatchRequest]:
 
 
 def fall_back_to_pcre(request: Message) -> None:
-    """Warns, and makes all nodes read a pattern as PCRE, so that a result does not depend on who leads a partition."""
+    """Refuses a compiled pattern that PCRE may read differently, unless a collection corrects the difference."""
     may_have_filter = hasattr(request, "criteria") or hasattr(request, "filter") or hasattr(request, "query")
-    if not may_have_filter or not remove_dialects(copy(request)):  # if the warning raises, a second call warns again
+    if not may_have_filter or not remove_dialects(copy(request)):  # a second call must be refused, too
         return
-    from ..._internal.application_warnings import warn_application
     from ..._internal.filters.python_patterns import MISJUDGED_MARKER
 
-    if MISJUDGED_MARKER not in _filter_holder(request).filter:  # otherwise a collection corrects the difference
-        warn_application(
-            f"below feature level {PYTHON_PATTERNS_LEVEL}, this compiled pattern is read as PCRE and may select other "
-            rf"records than `re` does (\w, \d, \s and \b are ASCII-only): {HOW_TO_UPGRADE}; "
-            "or pass the pattern as a string in $regex to accept that"
-        )
+    if MISJUDGED_MARKER not in _filter_holder(request).filter:
+        raise below_level("a compiled pattern, unlike a string in $regex,", PYTHON_PATTERNS_LEVEL)
     remove_dialects(request)
 
 

@@ -1,8 +1,9 @@
-"""Detects calls that a transaction function makes through the client instead of through `txn`.
+"""Checks the calls that a transaction function makes through a client instead of through `txn`.
 
-They are not part of the transaction, which is rarely what the application means. See docs/guide/transactions.md.
-A context variable names the current *run* of the function. The client passes its queries and writes to the `note`
-functions, which warn and record the writes. Before a rerun, the transaction fails if it conflicts with those itself.
+They are not part of the transaction; see docs/guide/transactions.md. A context variable names the current *run* of the
+function, and clients pass their calls to the functions here. The transaction's own client may only read by key, and
+the run must not write what it knows only from such a read. A second client may do anything, but its writes are noted,
+so that a function which conflicts with them in every run fails instead of repeating them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -11,13 +12,13 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import to_bytes
+from ..._internal.arguments import Text, to_bytes
 from ..._internal.keys import prefix_end
 from ..._internal.wire.transactions import written_and_read_keys
-from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, format_key
+from ...errors import InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest
-from ..operations import Mutation, Operation, Touch
+from ..operations import Get, Mutation, Operation, Touch
+from ..results import Record, TransactionResult
 from .calls import Call, Effect, Event, Fail, Finish
 
 if TYPE_CHECKING:
@@ -25,14 +26,15 @@ if TYPE_CHECKING:
     from .routing import Routing
 
 QUERY_OUTSIDE = (
-    "this query is not part of the transaction whose function makes it, so the commit succeeds even if its result has "
-    "changed: use txn.query(...), or make the query before the transaction and read its keys with txn.get"
+    "this query is not part of the transaction whose function makes it, so the commit would miss a change of its "
+    "result: use txn.query(...), or make the query before the transaction and read its keys with txn.get. "
+    "To query outside on purpose, use a second client"
 )
 
 WRITE_OUTSIDE = (
-    "this call writes outside of the transaction whose function makes it, so it writes again each time the function "
-    "is rerun, and is not rolled back if the transaction fails: use txn.set, txn.patch, txn.increment or txn.delete, "
-    "or move the call out of the function. To write outside on purpose, use a second client"
+    "this write is not part of the transaction whose function makes it, so each rerun would repeat it, and a failure "
+    "would not roll it back: use txn.set, txn.patch, txn.increment or txn.delete, or move the call out of the "
+    "function. To write outside on purpose, use a second client"
 )
 
 
@@ -88,14 +90,33 @@ def first_conflict(writes: Iterable[OutsideWrite], reads: "ReadSet", is_read: Ca
 
 @dataclass(slots=True)
 class FunctionRun:
-    """One run of a transaction function, and what it has written without `txn`. Transactions can be nested."""
+    """One run of a transaction function, and what it has done without `txn`. Transactions can be nested."""
 
     reads: "ReadSet"
     routing: "Routing"
     outer: "FunctionRun | None"
     writes: list[OutsideWrite] = field(default_factory=list)
+    """The writes of other clients."""
+    direct_reads: dict[bytes, set[int]] = field(default_factory=dict)
+    """The versions that reads through the own client have seen. 0 is a missing record; a comparison sees none."""
     has_ended: bool = False
     """Set after the commit. Until then, a task that the function has left running can make it conflict."""
+
+    def check_direct_reads(self) -> None:
+        """Raises InvalidRequest if the run writes a key that it has read only directly, which could lose an update."""
+        for key in self.direct_reads:
+            if key in self.reads.writes and self.reads.version_read(key) is None:
+                raise InvalidRequest(
+                    Reason.TRANSACTION_INVALID,
+                    f"the transaction function writes {format_key(key)}, but has read it through the client, so the "
+                    "commit could overwrite a change made in between. Nothing was written. Read it with txn.get",
+                )
+
+    @property
+    def has_torn_read(self) -> bool:
+        """Whether a written key had another version in a direct read than in `txn`, whose version the commit checks."""
+        written = self.direct_reads.keys() & self.reads.writes.keys()
+        return any(self.direct_reads[key] - {self.reads.version_read(key)} for key in written)
 
     def check_can_rerun(self, conflicts: SelfConflicts) -> None:
         """Raises InvalidRequest if the function would conflict with its own write, and repeat it, in every run.
@@ -104,14 +125,10 @@ class FunctionRun:
         that is how applications test their retries.
         """
         writes = [each for each in self.writes if each.routing.cluster_id == self.routing.cluster_id]
-        own = [each for each in writes if each.routing is self.routing]
-        key = first_conflict(own, self.reads, self.reads.depends_on)
-        if key is None:
-            key = conflicts.add_run(self.reads, [each for each in writes if each.routing is not self.routing])
-        if key is not None:
+        if (key := conflicts.add_run(self.reads, writes)) is not None:
             raise InvalidRequest(
                 Reason.TRANSACTION_INVALID,
-                f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
+                f"the transaction function depends on {format_key(key)}, and a second client made a write in it that "
                 "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through "
                 "txn were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
             )
@@ -143,20 +160,38 @@ def enclosing_runs() -> Iterator[FunctionRun]:
         run = run.outer
 
 
-def warn_if_own_client(routing: "Routing", message: str) -> None:
-    """Warns if the call uses the client of an enclosing transaction. A second client signals that it is intended."""
+def refuse_own_client(routing: "Routing", message: str) -> None:
+    """Refuses a call on the client of an enclosing transaction. A second client signals that it is intended."""
     if any(run.routing is routing for run in enclosing_runs()):
-        warn_application(message)
+        raise InvalidRequest(Reason.TRANSACTION_INVALID, message)
 
 
 def note_query(routing: "Routing") -> None:
     if current_run() is not None:
-        warn_if_own_client(routing, QUERY_OUTSIDE)
+        refuse_own_client(routing, QUERY_OUTSIDE)
+
+
+def note_read(routing: "Routing", key: Text, found: object) -> None:
+    """Notes a read by key, with its Record, or None for a missing one. Anything else reveals no version."""
+    if _RUNNING.get() is None:
+        return
+    for run in enclosing_runs():
+        if run.routing is routing:
+            versions = run.direct_reads.setdefault(to_bytes("key", key), set())
+            if isinstance(found, Record | None):
+                versions.add(found.version if found else 0)
+
+
+def note_nested_reads(run: FunctionRun) -> None:
+    """Notes what a finished run has read. To an enclosing transaction, those are direct reads."""
+    if run.outer is not None:
+        for key, record in run.reads.records_read.items():
+            note_read(run.routing, key, record)
 
 
 def note_write(write: OutsideWrite, *, only_creates: bool = False) -> OutsideWrite:
     if write.keys or write.key_range:
-        warn_if_own_client(write.routing, WRITE_OUTSIDE)
+        refuse_own_client(write.routing, WRITE_OUTSIDE)
     for run in enclosing_runs():
         # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
         if not only_creates or write.conflicting_key(run.reads, run.reads.depends_on) is not None:
@@ -173,7 +208,7 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
     if current_run() is None:
         return call
     if isinstance(request, TouchRequest):  # it keeps the record's version, so it causes no conflict
-        warn_if_own_client(routing, WRITE_OUTSIDE)
+        refuse_own_client(routing, WRITE_OUTSIDE)
         return call
     if isinstance(request, TransactRequest):
         keys, _ = written_and_read_keys([*request.then, *request.otherwise])
@@ -188,6 +223,7 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
         if isinstance(effect, Fail) and is_refusal(effect.error):
             write.keys = []
         elif isinstance(effect, Finish) and isinstance(request, TransactRequest):
+            note_transaction_reads(routing, request, effect.result)
             branch = request.then if effect.result.succeeded else request.otherwise
             write.keys, _ = written_and_read_keys(each for each in branch if not each.HasField("touch"))
         return effect
@@ -197,11 +233,22 @@ def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
     return call
 
 
+def note_transaction_reads(routing: "Routing", request: TransactRequest, done: TransactionResult) -> None:
+    for comparison in request.when:
+        note_read(routing, comparison.key, comparison)
+    for operation, result in zip(request.then if done.succeeded else request.otherwise, done.results, strict=True):
+        if operation.HasField("get"):
+            note_read(routing, operation.get.key, result)
+
+
 def note_batch(routing: "Routing", operations: Sequence[Operation]) -> OutsideWrite | None:
     return None if current_run() is None else note_write(OutsideWrite(routing, mutated_keys(operations)))
 
 
 def note_batch_results(write: OutsideWrite, operations: Sequence[Operation], results: Sequence[object]) -> None:
+    for operation, result in zip(operations, results, strict=True):
+        if isinstance(operation, Get) and isinstance(result, Record | KeyNotFound):
+            note_read(write.routing, operation.key, result if isinstance(result, Record) else None)
     applied = [each for each, result in zip(operations, results, strict=True) if not is_refusal(result)]
     write.keys = mutated_keys(each for each in applied if not isinstance(each, Touch))
 
@@ -234,7 +281,7 @@ def range_of(prefix: bytes) -> KeyRange:
 
 
 def acting_on_matches(routing: "Routing", prefix: bytes, *, writes: bool) -> AbstractContextManager[None]:
-    """Warns once for the whole action, instead of once for each request that it makes."""
+    """Checks the action as a whole, and hides the queries and writes of which it consists."""
     if writes:
         note_write(OutsideWrite(routing, [], range_of(prefix)))
     else:

@@ -186,6 +186,15 @@ class ReadSet:
         written = {scope for scope in set(scopes.values()) if any(is_in_scope(key, *scope) for key in self.writes)}
         return {*self.writes, *(key for key, scope in scopes.items() if scope in written)}
 
+    @property
+    def records_read(self) -> Records:
+        """What the run has read by key, and what its queries have returned."""
+        return {**self._found, **self.read}
+
+    def version_read(self, key: bytes) -> int | None:
+        """The version that the commit requires of a key: 0 for a missing record, and None if the run hasn't read it."""
+        return version_of(self._stored(key)) if key in self.read or key in self._found else None
+
     def _stored(self, key: bytes) -> Record | None:
         return self.read[key] if key in self.read else self._found.get(key)
 

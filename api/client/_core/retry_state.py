@@ -21,6 +21,7 @@ from ...errors import (
     in_doubt,
     number_in,
 )
+from .earlier_nodes import below_level
 
 UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.NOT_READY, Reason.DRAINING})
 """Reasons that describe an endpoint and not the request."""
@@ -79,10 +80,9 @@ class MutationRetryState:
         self.is_named = not anchor and not is_drawn(request_id)
 
     def must_ask_for_anchor(self, feature_level: int) -> bool:
-        """Whether the partition must be asked for the anchor. If the cluster can't answer that, warns and goes on."""
+        """Whether the partition must be asked for the anchor. Raises Unsupported if the cluster can't answer that."""
         if self.is_named and feature_level < ANCHOR_WANTED_LEVEL:
-            self.is_named = False
-            warn_of_missing_anchor(f"below feature level {ANCHOR_WANTED_LEVEL}")
+            raise below_level("a request_id without an anchor", ANCHOR_WANTED_LEVEL)
         return self.is_named and self.anchor is None
 
     def take_wanted_anchor(self, error: RingholdError) -> bool:
@@ -181,15 +181,6 @@ class ChangeRetryState:
 
 def draw_request_id(rng: Random) -> bytes:
     return rng.randbytes(REQUEST_ID_BYTES)[:DRAWN_BYTES] + DRAWN_MARK
-
-
-def warn_of_missing_anchor(when: str) -> None:
-    from ..._internal.application_warnings import warn_application  # an application without warnings starts faster
-
-    warn_application(
-        f"a request_id without an anchor does not keep another call from counting again {when}: give the request_id "
-        "and the anchor of InDoubt, or record the id with if_absent in a transaction"
-    )
 
 
 def without_doubt(error: RingholdError) -> RingholdError:

@@ -40,6 +40,7 @@ from ..._internal.wire.changes import (
     check_replication_factor,
 )
 from ..._internal.wire.status import from_operation_error
+from ..._internal.wire.whole_cluster import selects_all_keys, whole_cluster_refusal
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, StartsWith, Where
@@ -81,6 +82,7 @@ from ..results import (
     WaitingTransactions,
     WithPrevious,
 )
+from .call_rules import check_prefix, check_watched_key
 from .cluster_operations import (
     AddNodes,
     ClusterOperation,
@@ -379,10 +381,24 @@ def delete_range_request(
     """Builds the request of `delete_range`. It needs a selection, so that no forgotten argument deletes everything."""
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
     if (prefix is None) == (start is None and end is None):
-        raise InvalidRequest(
-            Reason.QUERY_INVALID, 'delete_range takes either prefix=, or start= and end=; prefix="" is all'
-        )
+        raise InvalidRequest(Reason.QUERY_INVALID, "delete_range takes either prefix=, or start= and end=")
+    check_prefix(prefix)
     select(request, prefix, start, end)
+    return request
+
+
+def cluster_delete_request(
+    prefix: Text | None, start: Text | None, end: Text | None, *, whole_cluster: bool, dry_run: bool
+) -> kv_pb2.DeleteRangeRequest:
+    """Like `delete_range_request` for whole keys, where an empty prefix is often a variable that was not set."""
+    if check_bool("whole_cluster", whole_cluster) and (prefix, start, end) == (None, None, None):
+        prefix = b""
+    request = delete_range_request(prefix, start, end, dry_run)
+    if selects_all_keys(request) and not whole_cluster:
+        raise whole_cluster_refusal("call the client's delete_range(whole_cluster=True)")
+    if whole_cluster and not selects_all_keys(request):
+        raise InvalidRequest(Reason.QUERY_INVALID, "delete_range takes either whole_cluster=True, or a prefix or range")
+    request.whole_cluster = whole_cluster
     return request
 
 
@@ -392,6 +408,8 @@ def watch_request(
     """Builds the request of a watch. Without a key, a prefix or an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
         raise InvalidRequest(Reason.QUERY_INVALID, "a watch takes only one of: a key; prefix=; index=")
+    check_prefix(prefix)
+    check_watched_key(key)
     request = kv_pb2.WatchRequest(with_previous=check_bool("with_previous", with_previous))
     if key is not None:
         request.key = to_bytes("key", key)
@@ -423,6 +441,7 @@ def scan_request(
     prefix: Text | None, start: Text | None, end: Text | None, segment: tuple[int, int] | None = None
 ) -> kv_pb2.ScanRequest:
     """Creates a scan of the keys with a prefix, or with start <= key < end. Without these, of all keys."""
+    check_prefix(prefix)
     if prefix is not None and (start is not None or end is not None):
         raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: prefix=; start= and end=")
     scan = kv_pb2.ScanRequest()

@@ -11,7 +11,7 @@ import msgspec
 from ..._internal.arguments import wrong_type
 from ...errors import format_key
 from ...limits import KIB
-from ..operations import Compare, Delete, Set
+from ..operations import Compare, Delete, Set, literal_ttl
 from ..results import Record
 from .model_checks import RecordProblem, misplacement
 from .model_loading import load_model, with_computed
@@ -80,7 +80,7 @@ class ShardMove:
 
     def operations(self) -> list[Delete | Set[bytes]]:
         ttl_s = None if self.record.ttl_s is None else max(self.record.ttl_s, TTL_S_MIN)
-        return [Delete(self.record.key), Set(self.target, self.value, self.record.indexes, ttl=ttl_s)]
+        return [Delete(self.record.key), Set(self.target, self.value, self.record.indexes, ttl=literal_ttl(ttl_s))]
 
 
 class Migration:

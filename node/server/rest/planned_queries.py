@@ -7,6 +7,7 @@ from msgspec import UNSET, Meta, UnsetType
 from ....api._internal.documents.json_forms import parse_token, token_text
 from ....api._internal.indexes.sort_orders import split_order
 from ....api._internal.wire.positions import OFFSET_MAX
+from ....api._internal.wire.whole_cluster import selects_all_records, whole_cluster_refusal
 from ....api.errors import Reason
 from ....api.proto.ringhold.v1 import queries_pb2
 from ..methods import QUERIES
@@ -180,6 +181,8 @@ async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJ
     """
     body = await json_body(call, DeleteByCriteriaJson)
     request = queries_pb2.DeleteByCriteriaRequest(criteria=criteria_of_body(body))
+    if selects_all_records(request.criteria):
+        raise whole_cluster_refusal("send DELETE /v1/range?all=true")
     if body.page_token is not None:
         request.page_token = parse_token(body.page_token, Reason.BAD_PAGE_TOKEN)
     page = await call.run(request)

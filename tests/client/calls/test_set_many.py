@@ -162,17 +162,3 @@ async def test_a_collection_checks_shards_and_unique_indexes_as_for_set():
             await shard.set_many({"1": User("a"), "2": User("b")})
         await shard.set_many({"1": User("a")})
         assert [each async for each in client.scan(prefix="user/", keys_only=True)] == [b"user/{a}/1"]
-
-
-@virtual_time
-async def test_a_transaction_function_that_fails_with_it_commits_nothing():
-    """It writes outside of the transaction, which causes a warning."""
-    async with client_of(value_bytes_max=100) as client:
-
-        async def function(txn):
-            txn.set("inside", "1")
-            await client.set_many({"outside": "1", "large": bytes(101)})
-
-        with pytest.warns(RingholdWarning, match="outside of the transaction"), pytest.raises(BatchFailed):
-            await client.transaction(function)
-        assert [each async for each in client.scan(keys_only=True)] == [b"outside"]

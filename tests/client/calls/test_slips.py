@@ -85,7 +85,7 @@ async def keys(results: AsyncResults[Any]) -> list[str]:
 
 
 async def reset(client: AsyncClient) -> None:
-    await client.delete_range(prefix="")
+    await client.delete_range(whole_cluster=True)
     await client.batch([Set(f"player/{name}", json.dumps(value)) for name, value in PLAYERS.items()])
 
 

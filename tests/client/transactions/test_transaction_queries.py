@@ -417,9 +417,9 @@ async def test_a_frozen_cluster_compares_queries_and_refuses_the_writes():
     ],
 )
 @virtual_time
-async def test_any_other_query_in_a_function_gets_a_warning(ask):
+async def test_any_other_query_in_a_function_is_refused(ask):
     async with bookings_in() as bookings:
-        with pytest.warns(UserWarning, match=r"not part of the transaction .* txn\.query"):
+        with pytest.raises(InvalidRequest, match=r"query is not part of the transaction .* txn\.query"):
             await bookings.transaction(lambda _: ask(bookings))
 
 
@@ -435,14 +435,14 @@ async def test_any_other_query_in_a_function_gets_a_warning(ask):
     ],
 )
 @virtual_time
-async def test_a_write_by_a_query_in_a_function_is_said_to_be_repeated(write):
+async def test_a_write_by_a_query_in_a_function_is_refused(write):
     async with bookings_in() as bookings:
-        with pytest.warns(UserWarning, match="writes outside of the transaction .* writes again"):
+        with pytest.raises(InvalidRequest, match="write is not part of the transaction"):
             await bookings.transaction(lambda _: write(bookings))
 
 
 @virtual_time
-async def test_queries_beside_and_after_a_function_get_no_warning():
+async def test_queries_beside_and_after_a_function_are_allowed():
     """Nor does the look of a new collection at its keys."""
     async with bookings_in() as bookings:
         fresh = bookings.client.collection(Booking, prefix="b/", shard_key="room")

@@ -1,4 +1,4 @@
-"""A transaction function that writes without `txn` gets a warning, and is not rerun because of its own write."""
+"""A transaction function that writes without `txn` is refused, and so is one that could lose an update."""
 
 import asyncio
 from contextlib import asynccontextmanager, suppress
@@ -18,11 +18,10 @@ from ringhold import (
     Get,
     InvalidRequest,
     Patch,
-    RingholdWarning,
     Touch,
 )
 
-WARNING = "writes outside of the transaction"
+REFUSAL = "write is not part of the transaction"
 PAY = {"coins": -70}
 
 
@@ -44,157 +43,140 @@ async def coins(wallets):
     return [each and each.value.coins for each in await wallets.get_many(["ann", "bob"])]
 
 
-@pytest.mark.parametrize(
-    ("write", "left"),
-    [
-        (lambda it: it.patch("ann", add=PAY), 930),
-        (lambda it: it.set("ann", Wallet(930)), 930),
-        (lambda it: it.set_many({"ann": Wallet(930)}), 930),
-        (lambda it: it.update("ann", lambda wallet: Wallet(wallet.coins - 70)), 930),
-        (lambda it: it.delete("ann"), None),
-        (lambda it: it.client.patch("w/ann", add=PAY, return_record=True), 930),
-        (lambda it: it.client.batch([Get("w/bob"), Patch("w/ann", add=PAY)]), 930),
-        (lambda it: it.client.transact().then(Delete("w/ann")).commit(), None),
-        (lambda it: it.transaction(lambda inner: inner.patch("ann", add=PAY)), 930),
-        (lambda it: it.transaction(lambda _: it.patch("ann", add=PAY)), 930),
-        (lambda it: it.query({"coins": {"$gt": 0}}, allow_scan=True).patch(add=PAY), 930),
-        (lambda it: it.patch_matches({"coins": {"$gt": 0}}, add=PAY, allow_scan=True), 930),
-        (lambda it: it.client.delete_range(start="w/a", end="w/b"), None),
-    ],
-)
-@virtual_time
-async def test_a_write_to_a_key_that_was_read_happens_once(write, left):
-    async with bank() as wallets:
-
-        async def pay(txn):
-            await txn.get("ann")
-            await write(wallets)
-            await txn.patch("bob", add={"coins": 70})
-
-        with pytest.warns(RingholdWarning, match=WARNING) as warned, pytest.raises(InvalidRequest, match=r"w/.*repeat"):
-            await wallets.transaction(pay)
-        assert {each.filename for each in warned} == {__file__}
-        assert await coins(wallets) == [left, 0]
+WRITES = [
+    lambda it: it.patch("ann", add=PAY),
+    lambda it: it.set("ann", Wallet(930)),
+    lambda it: it.set_many({"ann": Wallet(930)}),
+    lambda it: it.update("ann", lambda wallet: Wallet(wallet.coins - 70)),
+    lambda it: it.delete("ann"),
+    lambda it: it.client.patch("w/ann", add=PAY, return_record=True),
+    lambda it: it.client.batch([Get("w/bob"), Patch("w/ann", add=PAY)]),
+    lambda it: it.client.transact().then(Delete("w/ann")).commit(),
+    lambda it: it.transaction(lambda inner: inner.patch("ann", add=PAY)),
+    lambda it: it.transaction(lambda _: it.patch("ann", add=PAY)),
+    lambda it: it.query({"coins": {"$gt": 0}}, allow_scan=True).patch(add=PAY),
+    lambda it: it.patch_matches({"coins": {"$gt": 0}}, add=PAY, allow_scan=True),
+    lambda it: it.client.delete_range(start="w/a", end="w/b"),
+    lambda it: it.touch("ann", 1),
+    lambda it: it.client.counter("w/n").add(),
+    lambda it: it.client.lock("w/lock").acquire(),
+    lambda it: it.client.batch([Touch("w/ann", 1)], raise_on_error=False),
+]
+READS = [
+    lambda it: it.get("ann"),
+    lambda it: it.exists("ann"),
+    lambda it: it.get_many(["cat", "ann"]),
+    lambda it: it.get_many(["ann"], atomic=True),
+    lambda it: it.batch([Get("ann")]),
+    lambda it: it.client.transact().then(Get("w/ann")).commit(),
+    lambda it: it.transaction(lambda inner: inner.get("ann")),
+]
 
 
 @virtual_time
-async def test_a_write_before_the_read_is_not_repeated_after_a_conflict():
+async def test_a_direct_write_is_refused_and_nothing_changes():
+    async with bank() as wallets:
+        before = [each async for each in wallets.client.scan()]
+        for write in WRITES:
+
+            async def pay(txn, write=write):
+                await txn.patch("bob", add={"coins": 70})
+                await write(wallets)
+
+            with pytest.raises(InvalidRequest, match=REFUSAL):
+                await wallets.transaction(pay)
+        assert [each async for each in wallets.client.scan()] == before
+
+
+@virtual_time
+async def test_a_key_that_was_read_only_directly_is_not_written():
+    async with bank() as wallets:
+        compare = wallets.client.transact().when(Compare("w/ann", exists=True))
+        cases = [(read, "ann") for read in (*READS, lambda _: compare.commit())]
+        for read, key in (*cases, (lambda it: it.exists("new"), "new"), (lambda it: it.get_many(["new"]), "new")):
+
+            async def pay(txn, read=read, key=key):
+                await read(wallets)
+                txn.set(key, Wallet(930))
+
+            with pytest.raises(InvalidRequest, match=f"writes 'w/{key}', but has read it through the client"):
+                await wallets.transaction(pay)
+        assert await coins(wallets) == [1000, 0]
+
+
+@virtual_time
+async def test_direct_reads_of_other_keys_and_of_keys_that_txn_reads_too_are_allowed():
+    async with bank() as wallets:
+        for read in READS:
+
+            async def pay_bob(txn, read=read):
+                await read(wallets)
+                txn.set("bob", Wallet(70))
+
+            async def charge_ann(txn, read=read):
+                await read(wallets)
+                await txn.patch("ann", add=PAY)
+
+            await wallets.transaction(pay_bob)
+            await wallets.transaction(charge_ann)
+        assert await coins(wallets) == [1000 - 70 * len(READS), 70]
+
+
+@virtual_time
+async def test_a_change_between_a_direct_read_and_that_of_txn_is_a_conflict():
+    """`txn.patch` reads the key too, but later, so its comparison alone would lose the deposit."""
     async with bank() as wallets:
 
         async def pay(txn):
+            if (seen := (await wallets.get("ann")).value.coins) == 1000:
+                with as_rival():
+                    await wallets.patch("ann", add={"coins": 50})
+            await txn.patch("ann", {"coins": seen - 70})
+
+        await wallets.transaction(pay)
+        assert await coins(wallets) == [980, 0]
+
+
+@virtual_time
+async def test_a_task_of_the_function_may_write_once_the_transaction_has_ended():
+    async with bank() as wallets:
+        has_ended = asyncio.Event()
+
+        async def later():
+            await has_ended.wait()
             await wallets.patch("ann", add=PAY)
-            await txn.get("ann")
-            await txn.patch("bob", add={"coins": 70})
-            with as_rival():
-                await wallets.set("bob", Wallet(5))
 
-        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="w/ann"):
-            await wallets.transaction(pay)
-        assert await coins(wallets) == [930, 5]
+        async def start(_txn):
+            return [asyncio.create_task(later())]
 
-
-@pytest.mark.parametrize("if_absent", [False, True])
-@virtual_time
-async def test_an_insert_into_a_queried_shard_happens_once(if_absent):
-    async with client_of(1) as client:
-
-        async def book(txn):
-            count = await txn.query(prefix="b/{attic}/").count()
-            await client.set(f"b/{{attic}}/{count}", "{}", if_absent=if_absent)
-
-        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="attic"):
-            await client.transaction(book)
-        assert await client.count(prefix="b/") == 1
-
-
-@virtual_time
-async def test_harmless_writes_only_warn_and_the_function_is_rerun():
-    async with bank() as wallets:
-
-        async def pay(txn):
-            await wallets.client.delete_range(start="a", end="b")
-            with suppress(ConditionNotMet):
-                await wallets.set("ann", Wallet(0), if_absent=True)
-            await txn.patch("ann", add=PAY)
-            if await wallets.client.increment("runs") == 1:
-                with as_rival():
-                    await wallets.set("ann", Wallet(500))
-
-        with pytest.warns(RingholdWarning, match=WARNING):
-            await wallets.transaction(pay)
-        assert await coins(wallets) == [430, 0]
-
-
-@virtual_time
-async def test_writes_whose_conditions_fail_only_warn():
-    async with bank() as wallets:
-        client = wallets.client
-
-        async def pay(txn):
-            await txn.patch("ann", add=PAY)
-            with pytest.raises(ConditionNotMet):
-                await wallets.delete("ann", if_version=999)
-            await client.batch([Delete("w/ann", if_version=999), Delete("other")])
-            await client.transact().when(Compare("w/ann", exists=False)).then(Delete("w/ann")).commit()
-            if await client.increment("runs") == 1:
-                with as_rival():
-                    await wallets.set("ann", Wallet(500))
-
-        with pytest.warns(RingholdWarning, match=WARNING):
-            await wallets.transaction(pay)
-        assert await coins(wallets) == [430, 0]
-
-
-@virtual_time
-async def test_reads_by_key_get_no_warning():
-    async with bank() as wallets:
-
-        async def read(_txn):
-            await wallets.client.transact().then(Get("w/ann")).commit()
-            return await coins(wallets)
-
-        assert await wallets.transaction(read) == [1000, 0]
-
-
-@virtual_time
-async def test_a_task_that_writes_during_the_commit_is_not_repeated():
-    async with bank() as wallets:
-        tasks = []
-
-        async def pay(txn):
-            await txn.get("ann")
-            await txn.patch("bob", add={"coins": 70})
-            with as_rival():
-                await wallets.patch("bob", add={"coins": 1})
-            tasks.append(asyncio.create_task(wallets.patch("ann", add=PAY)))
-
-        with pytest.warns(RingholdWarning, match=WARNING), pytest.raises(InvalidRequest, match="without txn"):
-            await wallets.transaction(pay)
+        tasks = await wallets.transaction(start)
+        has_ended.set()
         await asyncio.gather(*tasks)
-        assert await coins(wallets) == [930, 1]
+        assert await coins(wallets) == [930, 0]
 
 
 @virtual_time
-async def test_a_touch_never_stops_a_rerun():
+async def test_harmless_writes_of_a_second_client_never_stop_a_rerun():
     async with bank() as wallets:
-        client = wallets.client
+        async with AsyncClient(wallets.client._sender.core.endpoints, config=ClientConfig(direct=False)) as second:
 
-        async def pay(txn):
-            await txn.patch("ann", add=PAY)
-            await client.touch("w/ann", 600)
-            await client.batch([Touch("w/ann", 600)])
-            await client.transact().then(Touch("w/ann", 600)).commit()
-            if await client.increment("runs") <= 2:
-                with as_rival():
-                    await wallets.set("ann", Wallet(500))
+            async def pay(txn):
+                await txn.patch("ann", add=PAY)
+                await second.touch("w/ann", 600)
+                with suppress(ConditionNotMet):
+                    await second.set("w/ann", "{}", if_absent=True)
+                await second.batch([Touch("w/ann", 600), Delete("w/ann", if_version=999)], raise_on_error=False)
+                await second.transact().when(Compare("w/ann", exists=False)).then(Delete("w/ann")).commit()
+                if await second.increment("runs") <= 3:
+                    with as_rival():
+                        await wallets.set("ann", Wallet(500))
 
-        with pytest.warns(RingholdWarning, match=WARNING):
             await wallets.transaction(pay)
         assert await coins(wallets) == [430, 0]
 
 
 @virtual_time
-async def test_a_second_client_gets_no_warning_and_may_cause_one_conflict():
+async def test_a_second_client_may_cause_one_conflict():
     async with bank() as wallets:
         endpoints = wallets.client._sender.core.endpoints
         async with AsyncClient(endpoints, config=ClientConfig(direct=False)) as second:

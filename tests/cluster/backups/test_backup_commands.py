@@ -43,7 +43,7 @@ def client(shared_one):
         for index in client.list_indexes():
             if index.name != "by_age":
                 client.drop_index(index.name)
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         fill(client, RECORDS)
         yield client
 
@@ -322,7 +322,7 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
     interrupt_after(monkeypatch, exporting, "json_lines", 1)
     with pytest.raises(ExportInterrupted):
         export_file(client, file, prefix="user/", consistent=True)
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     assert run("export", str(file), "--prefix", "user/", "--resume").code == 2
     export_file(client, file, prefix="user/", consistent=True, resume=True)
     assert lines(file.read_text()) == expected

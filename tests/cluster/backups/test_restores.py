@@ -37,7 +37,7 @@ def node(tmp_path_factory):
 @pytest.fixture
 def client(node):
     with Client(node.grpc, timeout=60) as client:
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         for index in client.list_indexes():
             client.drop_index(index.name)
         client.batch([Set(key, value) for key, value in RECORDS.items()])
@@ -415,7 +415,7 @@ def test_overload_and_lost_answers_are_waited_out(client, destination, restore, 
     """Every second answer of each kind is lost, and the cluster never has the time for more than three records."""
     declare_unique(client)
     backup.create_backup(client, destination)
-    client.delete_range(prefix="" if mode == "--only-missing" else "r/1")
+    client.delete_range(**{"whole_cluster": True} if mode == "--only-missing" else {"prefix": "r/1"})
 
     def lose_answers(owner, name):
         original = getattr(owner, name)

@@ -7,7 +7,18 @@ from random import Random
 import pytest
 from support.nodes import run_ringhold
 
-from ringhold import AnyOf, AsyncClient, Between, Client, ClientConfig, Conflict, Index, RingholdWarning, Set
+from ringhold import (
+    AnyOf,
+    AsyncClient,
+    Between,
+    Client,
+    ClientConfig,
+    Conflict,
+    Index,
+    InvalidRequest,
+    RingholdWarning,
+    Set,
+)
 from ringhold.api.client._core.retry_state import draw_request_id
 
 pytestmark = pytest.mark.long
@@ -152,7 +163,7 @@ def test_a_request_id_without_an_anchor(client, write):
     """An id of the program's own counts once. One that a client has drawn, as InDoubt has it, needs its anchor."""
     own = b"%d" % id(write)
     assert write(client, own) == write(client, own)
-    with pytest.warns(RingholdWarning, match="without an anchor"):
+    with pytest.raises(InvalidRequest, match="without an anchor"):
         write(client, draw_request_id(Random()))
 
 

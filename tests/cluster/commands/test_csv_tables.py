@@ -27,7 +27,7 @@ def run(shared_one, monkeypatch, capsysbinary):
 def client(shared_one):
     with Client([shared_one.grpc], timeout=60) as connected:
         yield connected
-        connected.delete_range(prefix="")
+        connected.delete_range(whole_cluster=True)
 
 
 def rows_in(result):

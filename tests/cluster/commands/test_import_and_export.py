@@ -63,7 +63,7 @@ def test_an_export_restores_all_records(endpoint: str, tmp_path: Path, file: str
         before = list(client.scan())
         options = (str(tmp_path / file), "--endpoints", endpoint, "--timeout", "60")
         assert main(["export", *options]) == 0
-        assert client.delete_range(prefix="") == len(OPERATIONS)
+        assert client.delete_range(whole_cluster=True) == len(OPERATIONS)
         assert main(["import", *options]) == 0
         assert without_versions(list(client.scan())) == without_versions(before)
 
@@ -84,9 +84,9 @@ def test_records_beyond_the_limits_are_bad_lines(
 def client(endpoint: str) -> Iterator[Client]:
     """A client of the node, which has no records before and after the test."""
     with Client(endpoint, timeout=60) as client:
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         yield client
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
 
 
 def numbered_rows(folder: Path, count: int) -> Path:
@@ -109,7 +109,7 @@ def test_a_program_imports_a_table_and_exports_it(
     before = without_versions(list(client.scan(prefix="city/")))
     assert export_file(client, tmp_path / "all.parquet", prefix="city/", on_progress=progress.append) == (2, 2, 2)
     assert (progress[0].records, progress[-1].records) == (0, 2)
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     assert import_file(client, str(tmp_path / "all.parquet")).stored == 2
     assert without_versions(list(client.scan())) == before
     assert capfd.readouterr() == ("", "")
@@ -121,7 +121,7 @@ def test_a_program_uses_streams(client: Client, form: Format | None) -> None:
     client.batch([Set(key, key) for key in "abc"])
     stream = io.BytesIO()
     assert export_file(client, stream, form=form, start="b", end="c").records == 1
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     stream.seek(0)
     assert import_file(client, stream, FileLayout(form)).stored == 1
     assert (list(client.scan(keys_only=True)), stream.closed) == ([b"b"], False)

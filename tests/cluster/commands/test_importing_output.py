@@ -25,7 +25,7 @@ def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 @pytest.fixture
 def client(endpoint: str) -> Iterator[Client]:
     with Client(endpoint, timeout=60) as client:
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         client.batch(RECORDS)
         yield client
 
@@ -55,7 +55,7 @@ def test_printed_records_are_restored(ringhold: RunCommand, client: Client, comm
     """With their index entries and TTLs, whatever a line says about pages and staleness."""
     printed = ringhold(*command.split(), "-o", "json")
     before = contents(client)
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     ended = ringhold("import", "-", stdin=printed.out)
     assert (printed.code, ended.code, ended.err) == (0, 0, "")
     assert contents(client) == before[:count]
@@ -66,7 +66,7 @@ def test_a_later_page_is_restored(ringhold: RunCommand, client: Client) -> None:
     token = json.loads(ringhold("scan", "--limit", "1", "-o", "json").out)["next_page_token"]
     page = ringhold("scan", "--limit", "2", f"--page-token={token}", "-o", "json").out
     before = contents(client)
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     assert b"previous_page_token" in page
     assert ringhold("import", "-", stdin=page).code == 0
     assert contents(client) == before[1:3]
@@ -88,7 +88,7 @@ def test_a_later_page_is_restored(ringhold: RunCommand, client: Client) -> None:
 def test_other_output_is_refused_with_advice(ringhold: RunCommand, client: Client, command: str, advice: str) -> None:
     """Nothing is stored."""
     printed = ringhold(*command.split(), stdin=b"\nget k0\n")
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     ended = ringhold("import", "-", stdin=printed.out)
     assert (printed.code, ended.code) == (0, 1)
     assert advice in ended.err

@@ -57,7 +57,7 @@ def sale(number):
 def root(shared_one, tokens):
     """Each test begins with three sales of the buyers 7 and 8 each, in sale/a/ and in sale/b/."""
     with Client(shared_one.grpc, token=tokens["root"]) as client:
-        client.delete_range(prefix="")
+        client.delete_range(whole_cluster=True)
         client.batch([Set(f"sale/{shop}/{{t}}{number}", sale(number)) for shop in "ab" for number in range(6)])
         yield client
 

@@ -101,6 +101,9 @@ def test_deleting_many_records_needs_a_confirmation(ringhold: RunCommand) -> Non
     assert ringhold("delete", "--from", "d:", "--to", "d:2", stdin=b"y\n").out == b"deleted 1 record\n"
     assert ringhold("delete", "--prefix", "d:", "--yes", "-o", "json") == CommandResult(0, b'{"deleted": 2}\n', "")
     assert ringhold("delete", "--prefix", "d:") == CommandResult(0, b"deleted no records\n", "")
+    ringhold("set", "d:1", '{"doomed": 1}')
+    assert "delete --all" in ringhold("query", "{}", "--allow-scan", "--delete", "--yes").err
+    assert ringhold("delete", "--all", "--filter", '{"doomed": 1}', "--yes").out == b"deleted 1 record\n"
     assert ringhold("get", "d;").code == 0
 
 

@@ -83,10 +83,13 @@ class Show:
 connected, unused, by_url, closed = Client(), Client(), Client("ringhold://"), Client()
 asynchronous, explicit = AsyncClient(), Client(os.environ["RINGHOLD_ENDPOINTS"])
 shows, view, admin = connected.collection(Show, prefix="show/"), unused.namespace("own/"), connected.admin
-connected.set("own/n", "100")
-assert asyncio.run(asynchronous.exists("own/n"))
 closed.close()
-watch = connected.watch("own/n", with_present=True)
+
+def test_connect_to_the_developers_cluster():
+    global watch
+    connected.set("own/n", "100")
+    assert asyncio.run(asynchronous.exists("own/n"))
+    watch = connected.watch("own/n", with_present=True)
 
 @pytest.fixture(scope="module")
 def wider():
@@ -94,7 +97,7 @@ def wider():
     with Client() as client:
         assert not client.exists("own/n")
         yield client
-    connected.delete_range(prefix="")  # after a test without the fixture
+    connected.delete_range(whole_cluster=True)  # after a test without the fixture
 
 def inherited_endpoints():
     return subprocess.check_output(["printenv", "RINGHOLD_ENDPOINTS"], text=True).strip()
@@ -123,7 +126,10 @@ def test_before_the_fixture(seeded, shared, unshared):
     assert connected.get("own/n") == shared == unshared
     assert inherited_endpoints() == os.environ["RINGHOLD_ENDPOINTS"]
 
-def test_redirected(wider, shared, ringhold_client):
+def test_with_a_fixture_from_that_cluster(shared, ringhold_client):
+    pass
+
+def test_redirected(wider, ringhold_client):
     with pytest.raises(ValueError, match="created before the test"):
         watch.poll()
     numbers = [each.increment("own/n") for each in (connected, by_url, wider, ringhold_client)]
@@ -180,10 +186,19 @@ def test_existing_clients_leave_the_developers_cluster_alone(pytester, ringhold_
     """Our own fixture stands for that cluster. The FastAPI recipe also has a module-level client."""
     pytester.makepyfile(app=FASTAPI_APP, test_app=FASTAPI_TESTS, test_clients=WITH_MODULE_CLIENTS)
     result = pytester.runpytest_subprocess(*PLUGIN)
-    result.assert_outcomes(passed=7, warnings=2)
-    result.stdout.fnmatch_lines(["*test_clients.py:12:*it ran at import*", "*'shared' was set up before*"])
+    result.assert_outcomes(passed=8, errors=1)
+    result.stdout.fnmatch_lines(["*'shared' was set up before*"])
     assert [(each.key, each.value) for each in ringhold_client.scan()] == [(b"own/n", b"100")]
     assert ringhold_client.list_indexes() == []
+
+
+@pytest.mark.exhaustive
+def test_a_call_at_import_fails_only_the_tests_that_use_the_cluster(pytester, ringhold_client):
+    program = "import ringhold\nringhold.Client().exists('a')\ndef test_a(): pass\ndef test_b(ringhold_client): pass"
+    pytester.makepyfile(test_import=program)
+    result = pytester.runpytest_subprocess(*PLUGIN)
+    result.assert_outcomes(passed=1, errors=1)
+    result.stdout.fnmatch_lines(["*test_import.py:2:*it ran at import*"])
 
 
 @pytest.mark.exhaustive

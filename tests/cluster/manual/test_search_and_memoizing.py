@@ -45,7 +45,7 @@ def run_program(program: str, client: Client) -> SimpleNamespace:
     """Runs a program, deletes its records, and returns its globals."""
     names: dict[str, Any] = {}
     exec(program, names)
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     return SimpleNamespace(**names)
 
 

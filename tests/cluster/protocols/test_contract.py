@@ -22,9 +22,10 @@ from ringhold import Client, ConditionNotMet, InvalidRequest, MutationResult, Re
 from ringhold.api.errors import in_doubt
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.api.distributed_storage_engine_pb2_grpc import DistributedStorageEngineStub
-from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
 from ringhold.api.proto.ringhold.v1.kv_pb2_grpc import KVStub
+from ringhold.api.proto.ringhold.v1.queries_pb2_grpc import QueriesStub
 from ringhold.node.config import PARTITIONS_DEFAULT
 
 KIB = 1024
@@ -521,3 +522,14 @@ def test_gossip_routes_refuse_invalid_requests(nodes: Sequence[NodeProcess]) -> 
         for status, body, headers in refusals:
             assert posted(http, route, body, headers)[0] == status, route
     assert nodes[0].is_ready()
+
+
+def test_a_stock_client_must_say_that_it_deletes_all_keys(nodes: Sequence[NodeProcess]) -> None:
+    """The first call of a deletion removes nothing, so the other tests keep their records."""
+    with grpc.insecure_channel(nodes[0].grpc) as channel:
+        delete = partial(KVStub(channel).DeleteRange, timeout=TIMEOUT_S)
+        for selection in {"prefix": b""}, {"range": {}}, {"filtered": {"prefix": b""}, "filter": '{"a":1}'}:
+            assert refused(partial(delete, kv_pb2.DeleteRangeRequest(**selection)))[1].reason == "QUERY_INVALID"
+            assert delete(kv_pb2.DeleteRangeRequest(**selection, whole_cluster=True)).count == 0
+        everything = queries_pb2.DeleteByCriteriaRequest(criteria={"allow_scan": True})
+        assert refused(partial(QueriesStub(channel).DeleteByCriteria, everything))[1].reason == "QUERY_INVALID"

@@ -34,7 +34,7 @@ class User:
 def client(shared_three):
     with Client([each.grpc for each in shared_three], timeout=60) as connected:
         yield connected
-        connected.delete_range(prefix="")
+        connected.delete_range(whole_cluster=True)
 
 
 @pytest.fixture

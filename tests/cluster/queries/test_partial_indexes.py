@@ -39,7 +39,7 @@ def client(shared_one):
         yield connected
         for each in connected.list_indexes():
             connected.drop_index(each.name)
-        connected.delete_range(prefix="")
+        connected.delete_range(whole_cluster=True)
 
 
 @pytest.fixture
@@ -150,7 +150,7 @@ def test_a_restore_keeps_the_filter_and_judges_records_by_it(client, users, run,
     assert (refused.code != 0, "unique index 'email'" in refused.err) == (True, True)
     assert run("backup", "restore", backups, "--prefix", "user/o", "--to-prefix", "user/copy").code == 0
 
-    client.delete_range(prefix="")
+    client.delete_range(whole_cluster=True)
     client.rebuild_index("email", filter={})
     assert "another index email" in run("backup", "restore", backups).err
     client.drop_index("email")

@@ -68,7 +68,7 @@ def shared_client(front: NodeFront, node: NodeProcess, token: str) -> Iterator[C
 @pytest.fixture
 def client(shared_client: Client) -> Client:
     """The keys a and b, which are in two partitions, have 10 each. There is no other record."""
-    shared_client.delete_range(prefix="")
+    shared_client.delete_range(whole_cluster=True)
     shared_client.batch([Set("a", "10"), Set("b", "10")])
     return shared_client
 

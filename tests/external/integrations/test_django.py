@@ -290,7 +290,7 @@ post_migrate.connect(lambda **_: cache.clear(), weak=False)
 def clean(request):
     if "ringhold_cluster" in request.fixturenames:
         with Client() as client:
-            client.delete_range(prefix="")
+            client.delete_range(whole_cluster=True)
     yield
     cache.clear()
     storage.reset()

@@ -26,7 +26,7 @@ class BankRestorer(Registrar):
     async def restore(self, backup: Backup) -> None:
         """Replace all records. The claims of earlier ones may still be there."""
         self._history.other_keys.update(backup.records)
-        deletion = DeleteRangeRequest(prefix=b"")
+        deletion = DeleteRangeRequest(prefix=b"", whole_cluster=True)
         while token := (await self._ask(deletion)).next_page_token:
             deletion.page_token = token
         await self._ask(pb2.PrepareRestoreRequest(revisions=backup.revisions, restore_id=self._rng.randbytes(16)))

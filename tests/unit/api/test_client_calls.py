@@ -276,11 +276,10 @@ def test_a_failed_read_of_the_anchor_is_not_an_unknown_outcome() -> None:
     assert ended.error.reason == "TIMED_OUT"
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_retries_have_the_same_request_id_and_anchor() -> None:
     """If no attempt gets an answer, the error is InDoubt, with the request_id, the anchor and the key."""
     for reason in AMBIGUOUS:
-        call = core_with_topology().mutate(Set("k", "v", request_id=b"my id"))
+        call = core_with_topology().mutate(Set("k", "v", request_id=b"my id", anchor=7_000))
         first = call.start(0.0)
         sent, ended = fail_attempts(call, first, error(reason))
         assert len(sent) >= 3
@@ -450,23 +449,20 @@ def test_a_timeout_of_zero_fails_without_an_attempt() -> None:
     assert effect.error.reason == "TIMED_OUT"
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_a_batch_retries_failed_commands_as_a_whole() -> None:
     """The mutations of a partition are sent again together, with the same id and anchor. The other results are kept."""
     even, odd = key_led_by("a:1"), key_led_by("b:1")
-    call = only_call(
-        core_with_topology().batch([Set(even, "1"), Set(odd, "2"), Delete(odd), Get("g")], b"batch id", None)
-    )
+    call = only_call(core_with_topology().batch([Set(even, "1"), Set(odd, "2"), Delete(odd), Get("g")], None, None))
     effect: Any = call.start(0.0)
     first = effect.request
     assert keys_of(first) == [even, odd, odd, b"g"]
-    assert first.request_id == b"batch id"
+    assert first.request_id
     assert all(op.set.anchor == 7_000 for op in first.operations if op.HasField("set"))
     answer = batch_results(first, {odd: error("NO_QUORUM")})
     effect = next_send(call, call.handle(ResponseReceived(answer), 0.0), 0.0)
     second = effect.request
     assert keys_of(second) == [odd, odd]
-    assert second.request_id == b"batch id"
+    assert second.request_id == first.request_id
     assert list(second.operations) == list(first.operations)[1:3]
     effect = call.handle(ResponseReceived(batch_results(second, {})), 0.0)
     assert isinstance(effect, Finish)
@@ -501,11 +497,10 @@ def test_a_batch_with_some_results_leaves_a_node_without_peers() -> None:
     assert (effect.address, keys_of(effect.request)) == ("b:1", [other])
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_operation_of_a_batch_has_its_own_result() -> None:
     """One has an unknown result, one is refused, one is invalid and one succeeds."""
     names = [b"unknown", b"refused", b"wrong", b"fine"]
-    operations = [Set(name, "v", request_id=name) for name in names]
+    operations = [Set(name, "v", request_id=name, anchor=7_000) for name in names]
     call = only_call(core_with_topology().batch(operations, None, 3.0))
     effect: Any = call.start(0.0)
     failing = {b"unknown": error("IN_DOUBT"), b"refused": error("NO_QUORUM"), b"wrong": error("VALUE_TOO_LARGE")}

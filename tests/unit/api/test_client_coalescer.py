@@ -147,7 +147,6 @@ async def test_concurrent_mutations_with_one_request_id_take_effect_once(
     assert caught.value.reason == "REQUEST_ID_REUSED"
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 async def test_an_unknown_outcome_has_the_ids_of_the_callers_mutation(
     impatient_client: AsyncClient, cluster: FakeCluster
 ) -> None:
@@ -156,7 +155,7 @@ async def test_an_unknown_outcome_has_the_ids_of_the_callers_mutation(
     cluster.faults += [Fault("Batch", times=1, hangs=True), Fault("Set", times=1_000, hangs=True)]
     patient = asyncio.create_task(all_set(client, others))
     with pytest.raises(InDoubt) as caught:
-        await client.set(impatient, "v", request_id=b"mine", timeout=0.15)
+        await client.set(impatient, "v", request_id=b"mine", anchor=cluster.store.log_time_ms, timeout=0.15)
     assert (caught.value.key, caught.value.request_id) == (impatient, b"mine")
     assert caught.value.anchor == cluster.store.log_time_ms
     cluster.faults.clear()

@@ -39,17 +39,16 @@ def sets(keys: Sequence[bytes], value: bytes = b"v") -> list[Operation]:
     return [Set(key, value) for key in keys]
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_leader_gets_its_operations() -> None:
     """They have their order and the request_id of the batch, so that a repeated batch has the same commands."""
     operations = [*sets(KEYS), *map(Get, KEYS), *map(Delete, reversed(KEYS))]
-    sent = sent_by(core_with_topology().batch(operations, b"batch id", None))
+    sent = sent_by(core_with_topology().batch(operations, None, None))
     assert {send.address for send in sent} == set(ENDPOINTS)
     for send in sent:
         request: Any = send.request
         own = [key for key in KEYS if leader_of(key) == send.address]
         assert keys_of(request) == [*own, *own, *reversed(own)]
-        assert request.request_id == b"batch id"
+        assert request.request_id == sent[0].request.request_id != b""
 
 
 def test_the_results_have_the_order_of_the_operations() -> None:

@@ -92,28 +92,3 @@ def test_a_transaction_gives_an_anchor_only_to_the_partition_of_its_first_key():
     response = kv_pb2.TransactResponse(succeeded=True, header=home, results=[{"set": {"header": home}}] * 2)
     call.handle(ResponseReceived(response), 0.0)
     assert [core.mutate(Set(key, "")).start(0.0).request.anchor for key in (ONE, OTHER)] == [900_000, 7_000]
-
-
-def decimal_transaction(feature_level):
-    core = core_with_topology()
-    core.routing.feature_level = feature_level
-    parts = kv_pb2.TransactRequest(when=[comparison_of(CompareField(ONE, "price", "<", Decimal("9.50")))])
-    call = core.transact(parts, None, None, None)
-    return call, call.start(0.0)
-
-
-def test_below_level_3_a_decimal_is_a_plain_number_and_its_failure_gets_a_warning():
-    """Programs of earlier releases compare numbers with it. It must not be false for a text in silence."""
-    call, send = decimal_transaction(2)
-    assert send.request.when[0].relation.operand == "9.50"
-    with pytest.warns(UserWarning, match="stored as text"):
-        assert not call.handle(ResponseReceived(kv_pb2.TransactResponse()), 0.1).result.succeeded
-    call, _ = decimal_transaction(2)
-    assert call.handle(ResponseReceived(kv_pb2.TransactResponse(succeeded=True)), 0.1).result.succeeded
-
-
-def test_a_decimal_is_sent_again_in_the_same_form_to_a_gateway_that_does_not_know_the_level_yet():
-    call, send = decimal_transaction(3)
-    again = next_send(call, call.handle(AttemptFailed(error("FEATURE_NOT_ENABLED")), 0.1), 0.2)
-    assert again.request.when[0].relation.operand == '{"$numberDecimal":"9.50"}'
-    assert again.request.request_id == send.request.request_id

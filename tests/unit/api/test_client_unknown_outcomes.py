@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from support.client_core import PARTITIONS, batch_results, core_with_topology, error, fail_attempts, only_call
 
+from ringhold import Unsupported
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived
 from ringhold.api.client.operations import Set
@@ -12,13 +13,12 @@ from ringhold.api.errors import RingholdError
 from ringhold.ring.hashing import partition_of
 
 
-@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_unknown_outcome_of_a_batch_has_its_key_and_command() -> None:
     """The client splits the mutations of a partition into commands in the same way as the gateway."""
     core = core_with_topology()
     own_key, *keys = [key for key in (b"k%d" % n for n in range(900)) if partition_of(key, PARTITIONS) == 1]
     own = [Set(own_key, "v", request_id=b"own id", anchor=6_000)]
-    call = only_call(core.batch([*own, *(Set(key, "v") for key in keys)], b"batch id", None))
+    call = only_call(core.batch([*own, *(Set(key, "v", anchor=7_000) for key in keys)], b"batch id", None))
     _, ended = fail_attempts(call, call.start(0.0), error("CONNECTION_LOST"))
     assert isinstance(ended, Finish)
     assert len(keys) > 2 * MUTATIONS_PER_COMMAND_MAX
@@ -88,6 +88,5 @@ def test_a_repeated_batch_has_the_anchor_of_its_operations() -> None:
 
 def test_an_id_alone_is_not_enough_below_feature_level_4() -> None:
     """A gateway of version 0.3.0 can't tell the anchor of the first attempt."""
-    with pytest.warns(UserWarning, match="below feature level 4"):
-        effect: Any = core_with_topology().mutate(Set("k", "v", request_id=b"own")).start(0.0)
-    assert effect.request.anchor == 7_000
+    with pytest.raises(Unsupported, match="needs feature level 4"):
+        core_with_topology().mutate(Set("k", "v", request_id=b"own")).start(0.0)

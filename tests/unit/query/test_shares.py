@@ -259,16 +259,15 @@ async def test_no_shares_are_asked_for_at_level_1_or_from_too_many_leaders(monke
 
 
 @virtual_time
-async def test_the_leaders_get_a_pattern_as_an_earlier_gateway_would():
-    """Below the level of Python's patterns, the client warns and removes their marker."""
+async def test_earlier_leaders_get_no_compiled_pattern():
+    """Below the level of Python's patterns, the nodes would read it as PCRE."""
     async with small_cluster() as cluster:
         client = await filled_client(cluster)
         request = scan_request("key:", None, None)
         set_filter(request, parse_filter(filter_text({"name": re.compile(r"\w")})).text)
         assert "(?#" in request.filter
-        with pytest.warns(UserWarning, match="read as PCRE"):
-            effect = client.core.page(Pages(query=request, page_size=20), None).start(cluster.clock.now())
-        assert ["(?#" in send.request.filter for send in effect.sends] == [False] * 3
+        with pytest.raises(RingholdError, match="a compiled pattern"):
+            client.core.page(Pages(query=request, page_size=20), None).start(cluster.clock.now())
 
 
 @pytest.mark.long

@@ -698,20 +698,22 @@ class ScanResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., examined: _Optional[int] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
-    __slots__ = ("prefix", "range", "filtered", "page_token", "dry_run", "filter")
+    __slots__ = ("prefix", "range", "filtered", "page_token", "dry_run", "filter", "whole_cluster")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     FILTERED_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    WHOLE_CLUSTER_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
     filtered: KeySelection
     page_token: bytes
     dry_run: bool
     filter: str
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., filter: _Optional[str] = ...) -> None: ...
+    whole_cluster: bool
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., filter: _Optional[str] = ..., whole_cluster: bool = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("count", "next_page_token")

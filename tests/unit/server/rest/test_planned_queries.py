@@ -103,6 +103,8 @@ async def test_a_delete_goes_by_pages_that_can_be_repeated():
             assert (await node.ask("POST /v1/query-delete", body | wrong)).problem[1] == reason
         for _ in range(2):
             assert (await node.ask("POST /v1/query-delete", body)).json == {"count": 6}
+        everything = await node.ask("POST /v1/query-delete", {"filter": {}, "prefix": "", "allow_scan": True})
+        assert "all=true" in everything.json["detail"]
         assert (await node.ask(query("/v1/query-count", filter="{}"))).json["count"] == 2
 
 

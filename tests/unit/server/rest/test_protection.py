@@ -52,7 +52,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     """Refusals are in the audit log and the metrics, under the method of the route."""
     operation = [{"op": "delete", "key": "k"}]
     bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
-    bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}, "DeleteByCriteria": {"filter": {}}}
+    bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}, "DeleteByCriteria": {"filter": {"a": 1}}}
     bodies |= {"PatchFirst": {"filter": {}}, "Aggregate": {"allow_scan": True}, "ChangeQuota": {"bytes_max": 1}}
     bodies |= {"Query": {"filter": {}}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
