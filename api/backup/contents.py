@@ -81,6 +81,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     """The positions in the inventory of the indexes that were being built or had failed."""
     log_time_ms: Amount = 0
     """The highest log time of any partition, or 0 if unknown."""
+    delay_ms: Amount = 0
+    """How long the request for the snapshot took, and so how much later than the snapshot `created_ms` may be."""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

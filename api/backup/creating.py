@@ -217,6 +217,7 @@ def begin_backup(
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
     last_point = next(newest_points(destination), None)
+    asked_ms = now_ms()
     begun = instant_for(client, options, note)
     begun_ms = now_ms()
     try:
@@ -254,6 +255,7 @@ def begin_backup(
             key_id=destination.key_id,
             unready=tuple(at for at, each in enumerate(begun.definitions) if each.is_unready),
             log_time_ms=max(each.log_time_ms for each in begun.partitions),
+            delay_ms=max(0, begun_ms - asked_ms),
         )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)

@@ -42,7 +42,14 @@ from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import has_moved_quotas, moved_from
 from .moments import time_text
-from .pacing import BEHIND_MS_MAX, BEHIND_STORE_MS_MAX, ClockReading, pause_after_gap_s, time_of_point
+from .pacing import (
+    BEHIND_MS_MAX,
+    BEHIND_STORE_MS_MAX,
+    UNRECORDED_DELAY_MS_MAX,
+    ClockReading,
+    pause_after_gap_s,
+    time_of_point,
+)
 from .points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
@@ -289,7 +296,7 @@ class Archiver:
             stored = None
             is_unreadable = True
         if stored is not None:
-            self._inherited.append(stored)
+            self._inherit(stored)
             if stored != lost:
                 note(f"continuing from {time_text(stored.created_ms)}")
                 return stored
@@ -307,8 +314,18 @@ class Archiver:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
         note(f"continuing from the new backup {base.id}")
         stored = stored_base(self._destination, base)
-        self._inherited.append(stored)  # it may have been resumed
+        self._inherit(stored)  # it may have been resumed
         return stored
+
+    def _inherit(self, stored: StoredSnapshot) -> None:
+        """Remember a snapshot with the earliest time that it can have. A late answer would look like a clock step."""
+        described: SeriesHead | BackupManifest | None = None
+        with suppress(BackupDamaged):  # the restore points can be continued without their head
+            if stored.point:
+                described = point_named(self._destination, stored.point).series.head()
+            else:
+                described = self._destination.backup(stored.base).manifest()
+        self._inherited.append(stored._replace(created_ms=stored.created_ms - (described.delay_ms if described else 0)))
 
     def _own_last_stored(self) -> StoredSnapshot | None:
         stored = last_stored(self._destination)
@@ -369,9 +386,10 @@ class Archiver:
         if series is None or series.is_full:
             series = self._begin_series(stored, series)
         try:
+            asked_ms = monotonic_ms()
             taken = self._take_point(stored)
             if continues(taken, stored):
-                return self._write_point(series, stored, taken)
+                return self._write_point(series, stored, taken, asked_ms)
             self._events.note("warning: the cluster was rolled back past the last restore point, so a backup is made")
         except RingholdError as error:
             if error.reason != Reason.JOURNAL_LOST:
@@ -388,16 +406,20 @@ class Archiver:
         self._renew_at = time.monotonic() + lease_s / 2
         return taken
 
-    def _write_point(self, series: SeriesWriter, stored: StoredSnapshot, taken: BeginInstantResponse) -> BackupPoint:
+    def _write_point(
+        self, series: SeriesWriter, stored: StoredSnapshot, taken: BeginInstantResponse, asked_ms: float
+    ) -> BackupPoint:
         created_ms = self._time_of(taken, stored)
+        delay_ms = int(monotonic_ms() - asked_ms)
+        is_late = delay_ms > series.head.delay_ms + UNRECORDED_DELAY_MS_MAX
         if any(each.is_standby for each in taken.partitions):
             raise WrongMode(NOT_A_STANDBY)
         witnessed = witnessed_since(taken, stored.marker)
         steps_back = created_ms < stored.created_ms
-        if witnessed or steps_back:  # only a head can tell that to those who lack the key
+        if witnessed or steps_back or is_late:  # only a head can tell that to those who lack the key
             if series.points:
                 series = self._begin_series(stored, series)
-            series.write_head(replace(series.head, witnessed=witnessed, steps_back=steps_back))
+            series.write_head(replace(series.head, witnessed=witnessed, steps_back=steps_back, delay_ms=delay_ms))
 
         def copy_changes(partition: int) -> None:
             intervals = reversed(range(stored.segments[partition].interval, taken.partitions[partition].interval))

@@ -11,6 +11,9 @@ BEHIND_MS_MAX = 500
 BEHIND_STORE_MS_MAX = 2_000
 """A clock that is further behind the destination's gets a warning. A destination may report only whole seconds."""
 
+UNRECORDED_DELAY_MS_MAX = 200
+"""An answer that is later than its series says, by more than this, begins a new series, whose head has the delay."""
+
 STEP_MS_MAX = 3_600_000
 """A larger step back is believed. Otherwise a clock that was once years ahead would spoil all later times."""
 

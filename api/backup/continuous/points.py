@@ -84,6 +84,8 @@ class SeriesHead(msgspec.Struct, frozen=True):
     """Whether the time of the first restore point is before that of `previous`."""
     before: SeriesSummary | None = None
     """The summary of the series of `previous`, if the same process has written that series."""
+    delay_ms: Amount = 0
+    """About how much later than its snapshot the time of a restore point may be, because the answer came late."""
 
     def begins_with(self, backup: BackupManifest) -> bool:
         """Whether the first restore point is known to continue a backup."""

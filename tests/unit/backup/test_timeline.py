@@ -385,6 +385,28 @@ def test_a_running_archiver_notices_the_smallest_step(site, behind_ms):
     assert site.point().created_ms <= site.now_ms("follow")
 
 
+@pytest.mark.parametrize("call", ["take_point", "begin"])
+def test_a_late_answer_is_no_clock_step(site, monkeypatch, call):
+    """After a restart, the points have the time of the clock, whether a point or a backup was answered late."""
+    usual = getattr(site.source, call)
+
+    def late(*arguments, **options):
+        answer = usual(*arguments, **options)
+        site.clock.ms += 2_000
+        return answer
+
+    with monkeypatch.context() as patch:
+        patch.setattr(site.source, call, late)
+        if call == "begin":
+            site.source.lose_journals()
+        site.point()
+        site.point()
+    site.restart_archiver()
+    assert site.point(KEYS[0]).created_ms <= site.now_ms("follow")
+    assert not any("behind" in each for each in site.notes)
+    assert site.restored(site.now_ms("follow")) == site.source.values()
+
+
 @pytest.mark.parametrize("has_gap", [False, True])
 @pytest.mark.parametrize("behind_ms", [200, 3_000, 30_000])
 def test_a_step_while_no_archiver_runs_brings_no_later_write(site, behind_ms, has_gap):
