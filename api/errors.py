@@ -140,6 +140,8 @@ class Reason(StrEnum):
     """`patch_matches` has stopped early, or could not patch some records; resume it, or patch them by key."""
     BATCH_FAILED = "BATCH_FAILED"
     """Part of `set_many` or of a `batch` failed, and the rest was applied; see the `results`."""
+    MIGRATION_FAILED = "MIGRATION_FAILED"
+    """`migrate` has left some records unchanged, and migrated the rest; correct them, and call it again."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The request's patches exceed a partition's limit, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
@@ -452,6 +454,18 @@ class BatchFailed(RingholdError):
         return *super().__reduce__(), state
 
 
+class MigrationFailed(RingholdError):
+    """`migrate` has examined all records, and could not migrate some. The others were migrated, and stay so."""
+
+    code = Code.FAILED_PRECONDITION
+
+    progress: Any = None
+    """The `MigrationProgress` at the end, whose `problems` name the records."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return *super().__reduce__(), {"progress": self.progress}
+
+
 class Overloaded(RingholdError):
     """A node has reached a limit of load or space. Nothing was applied. Retry after `details["retry_after_ms"]`."""
 
@@ -598,6 +612,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.RECORD_NOT_PATCHABLE: Conflict,
     Reason.PARTLY_PATCHED: PartlyPatched,
     Reason.BATCH_FAILED: BatchFailed,
+    Reason.MIGRATION_FAILED: MigrationFailed,
     Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.RECORD_NOT_AGGREGATABLE: Conflict,

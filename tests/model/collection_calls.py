@@ -4,7 +4,6 @@ import json
 import operator
 import random
 import re
-import warnings
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,7 +20,7 @@ from hypothesis import strategies as st
 from support import generated_models as drawn
 from support.generated_models import LIBRARIES, ONLY_PYDANTIC, Colour, FieldPlan, Kind, ModelPlan, Point
 
-from ringhold import AsyncClient, Conflict, Index, InvalidRequest, ModelMismatch, PartlyPatched, Set
+from ringhold import AsyncClient, Conflict, Index, InvalidRequest, MigrationFailed, ModelMismatch, PartlyPatched, Set
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.models import model_fields
 
@@ -213,7 +212,7 @@ class Trial:
         self.model: Any = self._built()
         self.seed = seed
         self.key_type = (bytes, int, str)[seed % 3]
-        self.records: Any = client.collection(self.model, prefix=f"{seed}/", on_loss="refuse", key_type=self.key_type)
+        self.records: Any = client.collection(self.model, prefix=f"{seed}/", key_type=self.key_type)
         self.stored = dict(self._drawn_records())
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
         shapes = self.shapes | {"echo": first}
@@ -282,9 +281,10 @@ class Trial:
         except (ModelMismatch, Conflict):
             return False
         if await self.records.check():
-            with warnings.catch_warnings(action="ignore", category=UserWarning):
-                if (await self.records.migrate()).failed:
-                    return False
+            try:
+                await self.records.migrate()
+            except MigrationFailed:
+                return False
         self.stored = await self._present()
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
         return True

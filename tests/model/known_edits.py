@@ -10,7 +10,6 @@ import dataclasses
 import json
 import random
 import sys
-import warnings
 from collections import Counter
 from functools import cache
 from itertools import count
@@ -20,7 +19,7 @@ import attrs
 import msgspec
 import pydantic
 
-from ringhold import RingholdWarning
+from ringhold import ModelMismatch
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_patches import ModelPatch
 from ringhold.api.client._models.model_writes import ModelWriter
@@ -45,7 +44,7 @@ FEATURES = {
 WAYS = ["in place", "copy", "deepcopy", "JSON", "earlier get", "patch"]
 EDITS = ["change", "change all", "rename", "shuffle", "remove", "insert", "replace", "succeed", "move"]
 PATCH_EDITS = ["change", "remove", "insert"]
-OUTCOMES = ["right", "needless warning", "lost, warned", "wrong, warned", "lost", "wrong"]
+OUTCOMES = ["right", "refused", "lost", "wrong"]
 TICKS = count()
 
 
@@ -241,34 +240,33 @@ class Case:
         cart = self.model(**mapped(self.after, repeated))
         return load_model(self.model, unchecked_json(cart)) if self.way == "JSON" else cart
 
-    def written(self, stored):
-        """Returns the new record, and whether the write has warned of its unknown fields."""
-        writer = ModelWriter(self.model, "warn")
-        with warnings.catch_warnings(record=True, action="always", category=RingholdWarning) as caught:
+    def written(self, stored, on_loss="refuse"):
+        """Returns the new record, or None if the write is refused."""
+        writer = ModelWriter(self.model, on_loss)
+        try:
             if self.way == "patch":
-                text = ModelPatch(writer=writer, amounts=None, **self.patch).applied_to(b"key", stored)
-            else:
-                value = load_model(self.model, stored)
-                given = remembered(stored, value)
-                text = writer.encode_over(b"key", stored, self.edited(value, stored), given)
-        return text, any("a new value at each read" not in str(each.message) for each in caught)
+                return ModelPatch(writer=writer, amounts=None, **self.patch).applied_to(b"key", stored)
+            value = load_model(self.model, stored)
+            given = remembered(stored, value)
+            return writer.encode_over(b"key", stored, self.edited(value, stored), given)
+        except ModelMismatch as error:
+            if "edited copy" not in str(error):
+                raise
+            return None
 
-    def is_determined(self, item):
-        """Whether the guide promises that an item gets its own tag, or none if it is new."""
-        if item.tag is None:
-            may_fit_a_removed_one = self.way != "patch" or "remove" in self.edits
-            is_clean = "sku" in item.values and self.is_in_a_list_edited_in_place(item)
-            return self.shape == "id" or is_clean or not may_fit_a_removed_one
-        before = items_of(self.before)[item.tag].values
-        has_key = self.shape in ("key", "inner") and item.values["sku"] == before["sku"]
-        has_loaded_value = any(item.values[name] == each for name, each in before.items() if name != "count")
-        is_copy_in_place = self.way == "copy" and {*self.edits} <= {"change", "change all", "rename"}
-        is_given = self.way in ("in place", "patch")
-        return is_given or self.shape == "id" or has_key or (is_copy_in_place and has_loaded_value)
+    @property
+    def must_succeed(self):
+        """Whether the guide promises that the edit is not refused."""
+        items = items_of(self.after)
+        has_arrival = any(each.tag is None for each in items)
+        has_departure = sum(each.tag is not None for each in items) < len(items_of(self.before))
+        return self.shape == "id" or (self.way in ("in place", "patch") and not (has_arrival and has_departure))
 
-    def is_in_a_list_edited_in_place(self, item):
-        lists = [items for items in (self.after["items"], self.after["saved"]) if any(each is item for each in items)]
-        return self.way == "in place" and any(each.tag is not None for items in lists for each in items)
+    @property
+    def has_twins(self):
+        """Whether an item equals another stored one in all known fields, so that the rule may take it for that one."""
+        stored = items_of(self.before)
+        return any(new.values == old.values and new.tag != old.tag for new in items_of(self.after) for old in stored)
 
     def results(self, text):
         """Pairs each item with the tag that the new record has for it."""
@@ -278,15 +276,15 @@ class Case:
             found["items"].sort(key=lambda each: each.get("Count", each.get("count")))
         return list(zip(items, [each.get("tag") for each in items_of(found)], strict=True))
 
-    def outcome(self, text, has_warned):
+    def outcome(self, text):
         """The worst of the `OUTCOMES` among the items."""
+        if text is None:
+            return "refused"
         mistakes = {"lost" if tag is None else "wrong" for item, tag in self.results(text) if tag != item.tag}
-        if not mistakes:
-            return "needless warning" if has_warned else "right"
-        return max(mistakes, key=OUTCOMES.index) + ", warned" * has_warned
+        return max(mistakes, key=OUTCOMES.index, default="right")
 
 
 if __name__ == "__main__":
     cases = [Case(f"{sys.argv[1]}/{number}") for number in range(int(sys.argv[2]))]
-    outcomes = Counter(each.outcome(*each.written(each.stored())) for each in cases)
+    outcomes = Counter(each.outcome(each.written(each.stored())) for each in cases)
     print("\n".join(f"{outcomes[each]:6} {each}" for each in OUTCOMES))

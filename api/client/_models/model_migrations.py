@@ -9,7 +9,7 @@ from typing import Any, Self, TypeAlias
 import msgspec
 
 from ..._internal.arguments import wrong_type
-from ...errors import format_key
+from ...errors import MigrationFailed, Reason, format_key
 from ...limits import KIB
 from ..operations import Compare, Delete, Set, literal_ttl
 from ..results import Record
@@ -18,7 +18,7 @@ from .model_loading import load_model, with_computed
 from .model_shards import CollectionKeys, ShardedKeys
 from .model_writes import ModelWriter, never_meant
 from .models import ModelMismatch, encoded_by_hook, mismatch, namesake_problem, parsed, unfit
-from .unknown_fields import LoadedRecord
+from .unknown_fields import LOADING_ERRORS, LoadedRecord
 
 MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
 """Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""
@@ -35,7 +35,8 @@ class MigrationProgress:
     """The numbers of records that a call of `migrate` has `examined`, has `rewritten`, and has `failed` to rewrite.
 
     `problems` has the first 1,000 of the failed ones. `resume_token` continues after the examined records, also in
-    another process. It is None at the end.
+    another process, and is None when all are migrated. It stays before the first failed record, so that a resumed
+    migration can't succeed without it.
     """
 
     examined: int = 0
@@ -47,9 +48,22 @@ class MigrationProgress:
     def _after(self, examined: int, rewritten: int, problems: Sequence[RecordProblem], token: str | None) -> Self:
         """Returns the progress after a further page. The client calls it."""
         listed = (*self.problems, *problems)[:PROBLEMS_MAX]
+        if listed:
+            token = self.resume_token or ""  # which is the beginning
         return type(self)(
             self.examined + examined, self.rewritten + rewritten, self.failed + len(problems), listed, token
         )
+
+
+def migration_failed(progress: MigrationProgress) -> MigrationFailed:
+    error = MigrationFailed(
+        Reason.MIGRATION_FAILED,
+        f"{progress.failed} of {progress.examined} records were not migrated, and {progress.rewritten} were rewritten. "
+        f"Correct the function or the records in `progress.problems`, and migrate again. "
+        f"For example, {progress.problems[0].message}",
+    )
+    error.progress = progress
+    return error
 
 
 class StoredFloat(float):
@@ -125,19 +139,38 @@ class Migration:
             document = self._document(record)
             result = self._function(document)
             if isinstance(result, self._model):
-                return self._writer.encode(result)
-            if not isinstance(result, dict | None):
+                text = self._object_over(self._text(document, record.key), result, record.key)
+            elif isinstance(result, dict | None):
+                text = self._text(document if result is None else result, record.key)
+            else:
                 if problem := namesake_problem([result], self._model):
                     raise TypeError(problem)
                 raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
-            text = self._text(document if result is None else result, record.key)
         loaded = LoadedRecord(stored=text, load=partial(load_model, self._model, key=record.key))
-        self._writer.checked(loaded.value, loaded.rewritten)
+        self._writer.checked(loaded.value, loaded.rewritten, over=loaded)
         # The check comes first, because pydantic reads more digits of a Decimal once it is stored as a string.
         migrated = with_computed(self._model, loaded.migrated())
         load_model(self._model, migrated, record.key)  # the further digits may violate a constraint
-        self._writer.report_doubts(record.key, loaded)
+        self._writer.check_unknown_fields(record.key, loaded)
         return migrated
+
+    def _object_over(self, stored: bytes, value: object, key: bytes) -> bytes:
+        """The JSON of an object that the function has returned, with the unknown fields that it has left in place."""
+        try:
+            record = LoadedRecord(stored=stored, load=self._writer.load)
+        except LOADING_ERRORS:
+            text = self._writer.encode(value)
+            lost = sorted(field_paths(parsed(stored)) - field_paths(parsed(text)))
+            if lost and not self._writer.allows_loss:  # without a load, nothing tells which of them are unknown
+                problem = (
+                    "it has fields that the function's object lacks. Return a dict, or remove them from the "
+                    'function\'s argument, or pass on_loss="allow"'
+                )
+                raise unfit(self._model, lost[0][0], problem, key) from None
+            return text
+        text = self._writer.checked(value, record.rewritten, over=record)
+        self._writer.check_unknown_fields(key, record)
+        return text
 
     def _document(self, record: Record) -> dict[str, Any]:
         try:
@@ -155,6 +188,18 @@ class Migration:
             return msgspec.json.encode(document, enc_hook=encoded_with_digits)
         except (TypeError, ValueError) as error:
             raise mismatch(self._model, error, key=key) from error
+
+
+def field_paths(document: Any) -> set[tuple[str, ...]]:
+    """The names that lead to each member of a JSON document, without positions.
+
+    >>> sorted(field_paths({"lines": [{"sku": 1}, {"tax": 2}]}))
+    [('lines',), ('lines', 'sku'), ('lines', 'tax')]
+    """
+    if isinstance(document, list):
+        return {path for each in document for path in field_paths(each)}
+    items = document.items() if isinstance(document, dict) else ()
+    return {(name, *path) for name, each in items for path in ((), *field_paths(each))}
 
 
 def batches_of(writes: Sequence[Set[bytes]]) -> Iterator[list[Set[bytes]]]:

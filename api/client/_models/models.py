@@ -494,4 +494,5 @@ def mismatch(model: type, error: Exception, path: str = "", key: bytes | None = 
 def unfit(model: type, field: str, problem: str, key: bytes | None = None) -> ModelMismatch:
     subject = "the value" if key is None else f"the record {format_key(key)}"
     place = f", field {field!r}" if field else ""
-    return ModelMismatch(f"{subject} does not fit {model.__name__}{place}: {problem}", field, key)
+    name = model.__name__ if isinstance(model, type) else model  # a codec's type may be a union or a list
+    return ModelMismatch(f"{subject} does not fit {name}{place}: {problem}", field, key)

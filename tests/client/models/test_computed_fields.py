@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field, PlainSerializer, RootModel, c
 from pydantic.alias_generators import to_camel
 from support.virtual_time import virtual_time
 
-from ringhold import DuplicateValue, Index, ModelMismatch, Set
+from ringhold import DuplicateValue, Index, MigrationFailed, ModelMismatch, Set
 
 
 def post_model(extra="ignore"):
@@ -145,8 +145,9 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
         with pytest.warns(UserWarning, match="lacks the current value"):
             await posts.query(order_by="score").first()
         assert await posts.delete_matches("by_score", 1) == await posts.delete_matches("by_slug", "s") == 0
-        with pytest.warns(UserWarning, match="unique index"):
-            (duplicate,) = (await posts.migrate()).problems
+        with pytest.raises(MigrationFailed, match="unique index") as failure:
+            await posts.migrate()
+        (duplicate,) = failure.value.progress.problems
         await posts.delete(duplicate.key)
         assert await posts.check() == []
         assert (await posts.migrate()).rewritten == 0

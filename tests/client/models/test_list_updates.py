@@ -161,8 +161,8 @@ KnownGrants = Annotated[list[Grant], BeforeValidator(lambda found: [each for eac
 LastTwo = AfterValidator(lambda found: found[-2:])
 
 EXAMPLES = {
-    "a copy": (Members, lambda it: [it[0], changed_copy(it[1], name="rob"), it[2]], ["ann", "bob", "cy"]),
-    "copies behind a removal": (Members, lambda it: [changed_copy(each, visits=1) for each in it[1:]], ["bob", "cy"]),
+    "a changed copy": (Members, lambda it: [it[0], changed_copy(it[1], name="rob"), it[2]], ["ann", None, "cy"]),
+    "equal copies behind a removal": (Members, lambda it: [changed_copy(each) for each in it[1:]], ["bob", "cy"]),
     "a parsed stranger": (Members, lambda _: [Member.model_validate_json('{"name":"eve","team":"ann\'s"}')], [None]),
     "deep copies": (list[Generated], lambda it: copy.deepcopy(it)[::-1], ["cy", "bob", "ann"]),
     "a sorting validator": (Annotated[Members, AfterValidator(by_name)], rename_first, ["bob", "cy", "ann"]),
@@ -255,25 +255,8 @@ async def test_an_edited_element_of_plain_json_keeps_its_digits():
         await client.set("k", '[{"count":0,"ratio":0.12345678901234567890123}]')
         await client.with_codec("json").update("k", count_one)
         assert (await client.get("k")).value == b'[{"count":1,"ratio":0.12345678901234567890123}]'
-
-
-def test_a_literal_stays_the_very_object_and_proves_no_copy():
-    role = "reader"
-    user = create_model("User", name=str, role=Literal[role])
-
-    def replace_ann(holder):
-        assert holder.it[0].role is role
-        holder.it[0] = user.model_construct(name="eve", role=holder.it[0].role)
-
-    result = updated(create_model("Holder", it=list[user]), {"it": [ANN | {"role": role}]}, replace_ann)
-    assert result["it"] == [{"name": "eve", "role": role}]
-
-
-def test_a_copy_of_a_dataclass_with_slots_is_recognized_within_pydantic():
-    line = dataclasses.make_dataclass("Line", [("name", str), ("visits", int, 0)], slots=True, frozen=True)
-    model = create_model("Holder", it=list[line])
-    result = updated(model, {"it": [ANN]}, lambda holder: setattr(holder, "it", [changed_copy(holder.it[0], visits=1)]))
-    assert result["it"] == [ANN | {"visits": 1}]
+        await client.with_codec("json").update("k", lambda document: [each | {"count": 2} for each in document])
+        assert (await client.get("k")).value == b'[{"count":2,"ratio":0.12345678901234567890123}]'
 
 
 def test_elements_are_recognized_under_the_generated_alias_of_a_dataclass():
@@ -293,22 +276,3 @@ def test_an_element_that_a_validator_also_puts_in_another_field_is_recognized():
 
     result = updated(Led, {"members": [ANN, BOB]}, lambda led: rename_first(led.members))
     assert [each.get("tag") for each in result["members"]] == ["ann", "bob"]
-
-
-@pytest.mark.long
-@virtual_time
-async def test_a_value_that_a_transaction_has_set_proves_no_copy():
-    """What it has loaded still does."""
-
-    async def set_twice(txn):
-        club = (await txn.get("1")).value
-        club.members[0].team = "guests"
-        txn.set("1", club)
-        club.members = [Member(name="eve", team="guests"), changed_copy(club.members[1], visits=1)]
-        txn.set("1", club)
-
-    async with client_of() as client:
-        stored = client.with_codec("json")
-        await stored.set("c/1", {"members": [ANN, BOB]})
-        await client.collection(Club, prefix="c/").transaction(set_twice)
-        assert [each.get("tag") for each in (await stored.get("c/1")).value["members"]] == [None, "bob"]

@@ -12,7 +12,7 @@ from model.cluster import client_of
 from pydantic import AfterValidator, BaseModel, Field, OnErrorOmit, create_model, model_validator
 from support.virtual_time import virtual_time
 
-from ringhold import Codec, Index
+from ringhold import Codec, Index, MigrationFailed
 
 LONG = "0.12345678901234567890123"
 STORED = f"""{{"count": 0, "ratio": {LONG}, "price": 12345678901234567.890, "at": "2026-01-31T23:59:59.999999999Z",
@@ -90,7 +90,7 @@ async def test_a_migration_converts_types_and_rounds_only_on_request():
         assert digits((await client.get("i/1")).value)["ratio"] == str(float(LONG))
         assert await items.check() == []
         version = await client.set("i/2", f'{{"price": {LONG}}}')
-        with pytest.warns(UserWarning, match="20 digits"):
+        with pytest.raises(MigrationFailed, match="20 digits"):
             await items.migrate()
         assert (await client.get("i/2")).version == version
 

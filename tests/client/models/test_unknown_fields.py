@@ -1,10 +1,11 @@
-"""Updates through a model keep unknown fields, or say that they could not. test_list_updates.py has more examples."""
+"""Updates through a model keep unknown fields, or are refused. test_list_updates.py has more examples."""
 
 import copy
 import json
-from collections import Counter, deque
+from collections import deque
+from contextlib import nullcontext
 from dataclasses import dataclass, make_dataclass, replace
-from datetime import date, datetime
+from datetime import datetime
 from enum import Enum
 from functools import partial
 from itertools import count
@@ -17,8 +18,9 @@ from model.cluster import client_of
 from model.known_edits import Case
 from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, OnErrorOmit, create_model, model_validator
 from support.virtual_time import virtual_time
+from typing_extensions import TypedDict
 
-from ringhold import Codec, ModelMismatch, RingholdWarning
+from ringhold import Codec, ConditionNotMet, MigrationFailed, ModelMismatch, PartlyPatched, Set
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_patches import ModelPatch
 from ringhold.api.client._models.model_writes import ModelWriter
@@ -29,19 +31,17 @@ from ringhold.api.client._models.unknown_fields import LoadedRecord, remembered,
     "seeds",
     [pytest.param(range(150), marks=pytest.mark.long), pytest.param(range(150, 3000), marks=pytest.mark.exhaustive)],
 )
-def test_generated_edits_are_right_wherever_the_guide_promises_it(seeds):
-    """Few of the others go wrong without a warning, and a record without unknown fields causes no warning."""
-    outcomes = Counter()
+def test_generated_edits_are_right_or_refused(seeds):
+    """A record without unknown fields is never refused, and on_loss="allow" gives no object the fields of another."""
     for case in map(Case, seeds):
-        text, has_warned = case.written(case.stored())
-        assert all(tag == item.tag for item, tag in case.results(text) if case.is_determined(item)), case
-        assert not has_warned or not case.written(case.stored(has_tags=False))[1], case
-        outcomes[case.outcome(text, has_warned)] += 1
-    assert outcomes["lost"] + outcomes["wrong"] <= 0.05 * len(seeds), outcomes
-    assert outcomes["right"] >= 0.8 * len(seeds), outcomes
+        outcome = case.outcome(case.written(case.stored()))
+        assert outcome == "right" or (outcome == "refused" and not case.must_succeed) or case.has_twins, case
+        if outcome == "refused":
+            assert case.written(case.stored(has_tags=False)) is not None, case
+            assert case.outcome(case.written(case.stored(), "allow")) != "wrong" or case.has_twins, case
 
 
-def updated(model, document, change, on_loss="warn"):
+def updated(model, document, change, on_loss="refuse"):
     """Assigns the result of `change` to the field `it`, and returns what is stored for that."""
     stored = json.dumps({"it": document}).encode()
     value = load_model(model, stored)
@@ -67,43 +67,83 @@ def eve_for_ann(users):
     return [User.model_validate_json(json.dumps(EVE)), *users[1:]]
 
 
-def test_an_element_in_doubt_loses_its_unknown_fields_with_a_warning():
-    """The warning names the place and the remedy, and points to the application."""
-    model = holding(list[User])
-    with pytest.warns(RingholdWarning, match=r"in Holder\.it, .* dropped.* loaded object .*, or .* `id`") as caught:
-        assert updated(model, [ANN, BOB], eve_for_ann) == [EVE, BOB]
-    assert [each.filename for each in caught] == [__file__]
-    assert updated(model, [ANN, BOB], eve_for_ann, "allow") == [EVE, BOB]
-    with pytest.raises(ModelMismatch, match=r"field 'it'.*dropped"):
-        updated(model, [ANN, BOB], eve_for_ann, "refuse")
-
-
-def test_a_doubt_is_reported_although_the_element_in_that_position_has_no_unknown_fields():
-    point = make_dataclass("Point", [("name", str), ("x", int), ("y", int)])
-    points = [{"name": "a", "x": 1, "y": 1}, {"name": "b", "x": 0, "y": 0}, {"name": "c", "x": 2, "y": 2, "tag": 1}]
-    with pytest.warns(RingholdWarning, match="dropped"):
-        updated(holding(list[point]), points, lambda found: [point("d", 2, 2), found[1]])
-
-
-def test_a_field_in_doubt_keeps_its_unknown_fields_and_is_never_refused():
-    with pytest.warns(RingholdWarning, match=r"in Holder\.it, .* it keeps"):
-        found = updated(holding(User), ANN, lambda _: User(name="Eve", city="Oslo"), "refuse")
-    assert found == {"name": "Eve", "city": "Oslo", "admin": True}
+REFUSED = "may be an edited copy"
 
 
 @pytest.mark.parametrize(
-    ("change", "admins"),
+    ("annotation", "stored", "change", "allowed"),
     [
-        (lambda users: users[1:], [False]),
-        (lambda users: [User(name="Eve", city="Oslo"), users[1]], [None, False]),
-        (lambda users: [*users, User(**EVE)], [True, False, None]),
-        (lambda users: [users[0].model_copy(update={"name": "Eve"}), users[1]], [True, False]),
-        (lambda _: [User(name="Bob", city="Oslo"), User(name="Ann", city="Kyiv")], [False, True]),
-        (lambda _: [{"name": "Bob", "city": "Oslo"}], [False]),
+        (list[User], [ANN, BOB], eve_for_ann, [EVE, BOB]),
+        (list[User], [ANN, BOB], lambda it: [it[0].model_copy(update={"name": "Eve"}), it[1]], [EVE, BOB]),
+        (list[User], [ANN], lambda _: [EVE], [EVE]),
+        (User, ANN, lambda _: User(**EVE), EVE),
+        (User, ANN, lambda _: EVE, EVE),
+        (dict[str, User], {"a": ANN}, lambda _: {"a": User(**EVE)}, {"a": EVE}),
+        (dict[str, User | None], {"a": EVE | {"x": 1}, "b": None}, lambda _: {"b": User(**EVE)}, {"b": EVE}),
+        (list[list[User]], [[EVE | {"x": 1}], [BOB]], lambda it: [[*it[1], User(**EVE)]], [[BOB, EVE]]),
+        (list[User], [EVE | {"x": 1}, EVE | {"x": 2}], lambda it: copy.deepcopy(it[1:]), [EVE]),
+        (list[TypedDict("Person", {"name": str, "city": str})], [ANN], lambda it: [it[0] | EVE], [EVE]),
     ],
 )
-def test_a_clear_edit_runs_undisturbed(change, admins):
-    assert [each.get("admin") for each in updated(holding(list[User]), [ANN, BOB], change, "refuse")] == admins
+def test_an_unmatched_object_in_place_of_one_with_unknown_fields_is_refused(annotation, stored, change, allowed):
+    """With on_loss="allow", it starts without them."""
+    with pytest.raises(ModelMismatch, match=f"field 'it'.*{REFUSED}"):
+        updated(holding(annotation), stored, change)
+    assert updated(holding(annotation), stored, change, "allow") == allowed
+
+
+@pytest.mark.parametrize(
+    ("stored", "change", "admins"),
+    [
+        ([ANN, BOB], lambda users: users[1:], [False]),
+        ([ANN, BOB], lambda users: [*users, User(**EVE)], [True, False, None]),
+        ([ANN, BOB], lambda users: [*users, copy.copy(users[0])], [True, False, None]),
+        ([ANN, BOB], lambda users: copy.deepcopy(users)[::-1], [False, True]),
+        ([ANN, BOB], lambda _: [{"name": "Bob", "city": "Bern"}], [False]),
+        ([ANN, ANN | {"admin": False}], copy.deepcopy, [True, False]),
+        ([ANN, ANN], lambda users: copy.deepcopy(users[1:]), [True]),
+        ([ANN, EVE], lambda users: [users[0], User(name="Zoe", city="Oslo")], [True, None]),
+    ],
+)
+def test_a_certain_edit_runs_undisturbed(stored, change, admins):
+    assert [each.get("admin") for each in updated(holding(list[User]), stored, change)] == admins
+
+
+def test_an_object_of_another_class_is_no_copy():
+    robot = create_model("Robot", serial=int)
+    assert updated(holding(list[User | robot]), [ANN], lambda _: [robot(serial=1)]) == [{"serial": 1}]
+
+
+class Task(BaseModel):
+    id: int | None = None
+    title: str = ""
+
+
+def task(number, tag):
+    return {"id": number, "title": "wash", "tag": tag}
+
+
+@pytest.mark.parametrize(
+    ("stored", "ids", "tags"),
+    [
+        ({"a": [task(1, "x"), task(2, "y")]}, {"a": [2, 3, 1]}, {"a": ["y", None, "x"]}),
+        ({"a": [task(1, "x")]}, {"a": [2]}, {"a": [None]}),
+        ({"a": [task(1, "x")], "b": []}, {"a": [], "b": [1]}, {"a": [], "b": ["x"]}),
+        ({"a": [task(1, "x")], "b": [task(1, "y")]}, {"a": [1], "b": [1]}, {"a": ["x"], "b": ["y"]}),
+        ({"a": [task(1, "x"), task(2, "y")], "b": [task(1, "z")]}, {"a": [1], "b": [1, 2]}, None),
+        ({"a": [task(1, "x"), task(1, "y")]}, {"a": [1]}, None),
+        ({"a": [task(1, "x")]}, {"a": [1, 1]}, None),
+        ({"a": [task(1, "x")]}, {"a": [None]}, None),
+        ({"a": [task(None, "x")]}, {"a": [1]}, None),
+    ],
+)
+def test_an_id_counts_where_it_is_unique(stored, ids, tags):
+    def rebuilt(_):
+        return {name: [Task(id=each, title="cook") for each in numbers] for name, numbers in ids.items()}
+
+    with pytest.raises(ModelMismatch, match=REFUSED) if tags is None else nullcontext():
+        found = updated(holding(dict[str, list[Task]]), stored, rebuilt)
+        assert {name: [each.get("tag") for each in tasks] for name, tasks in found.items()} == tags
 
 
 class Renamed(User):
@@ -120,57 +160,6 @@ def test_a_field_that_the_model_reads_causes_no_doubt(ann):
     assert updated(holding(list[Renamed]), [ann], lambda _: [Renamed(**EVE)], "refuse") == [EVE]
 
 
-def test_an_element_among_too_many_similar_ones_is_reported():
-    point = make_dataclass("Point", [("x", int), ("y", int), ("z", int)])
-    points = [{"x": each % 2, "y": each % 3, "z": 0, "tag": each} for each in range(48)]
-    with pytest.warns(RingholdWarning, match="dropped"):
-        updated(holding(list[point]), points, lambda found: [replace(each, z=1) for each in found[1:]])
-
-
-def test_a_new_id_causes_no_doubt_among_many_similar_elements():
-    event = make_dataclass("Event", [("id", int), ("level", int), ("code", int)])
-    events = [{"id": each, "level": 1, "code": 7, "tag": each} for each in range(20)]
-    assert updated(holding(list[event]), events, lambda _: [event(99, 1, 7)]) == [{"id": 99, "level": 1, "code": 7}]
-
-
-def test_an_id_that_contradicts_the_key_wins_with_a_warning():
-    task = make_dataclass("Task", [("id", int), ("title", str)])
-    tasks = [{"id": 1, "title": "wash", "tag": 1}, {"id": 2, "title": "cook", "tag": 2}]
-    with pytest.warns(RingholdWarning, match="it keeps"):
-        assert updated(holding(list[task]), tasks, lambda _: [task(1, "cook")]) == [tasks[0] | {"title": "cook"}]
-
-
-def test_a_close_call_is_reported_although_only_the_loser_has_unknown_fields():
-    task = make_dataclass("Task", [("id", int), ("title", str)])
-    tasks = [{"id": 1, "title": "wash"}, {"id": 2, "title": "cook", "tag": 2}]
-    with pytest.warns(RingholdWarning, match="dropped"):
-        assert updated(holding(list[task]), tasks, lambda _: [task(1, "cook")]) == [{"id": 1, "title": "cook"}]
-    assert updated(holding(list[task]), tasks, lambda _: [task(1, "iron")]) == [{"id": 1, "title": "iron"}]
-
-
-def test_an_element_with_the_texts_of_two_stored_ones_is_reported():
-    """The first text field need not be the one that names an object."""
-    member = make_dataclass("Member", [("role", str), ("name", str)])
-    members = [{"role": "owner", "name": "Ann", "tag": 1}, {"role": "guest", "name": "Bob", "tag": 2}]
-    with pytest.warns(RingholdWarning, match="it keeps"):
-        updated(holding(list[member]), members, lambda _: [member("owner", "Bob")])
-    assert updated(holding(list[member]), members, lambda _: [member("guest", "Bob")]) == members[1:]
-
-
-def test_numbers_that_come_to_equal_those_under_another_key_are_reported():
-    size = make_dataclass("Size", [("cores", int), ("memory", int)])
-    model = holding(dict[str, size])
-    sizes = {"min": {"cores": 1, "memory": 512, "tag": 1}, "max": {"cores": 2, "memory": 1024, "tag": 2}}
-
-    def times(factor):
-        return lambda found: {name: size(each.cores * factor, each.memory * factor) for name, each in found.items()}
-
-    with pytest.warns(RingholdWarning, match="it keeps"):
-        updated(model, sizes, times(2))
-    assert [each["tag"] for each in updated(model, sizes, times(3)).values()] == [1, 2]
-    assert updated(model, sizes, lambda found: {"min": found["max"]}) == {"min": sizes["max"]}
-
-
 class Draft(BaseModel):
     text: str
     previous: "Draft | None" = None
@@ -184,42 +173,10 @@ def test_the_outermost_object_can_change_its_depth(inner):
     def written(change):
         stored = json.dumps(second).encode()
         given = remembered(stored, value := load_model(Draft, stored))
-        return json.loads(ModelWriter(Draft, "warn").encode_over(b"key", stored, change(value), given))
+        return json.loads(ModelWriter(Draft, "refuse").encode_over(b"key", stored, change(value), given))
 
     assert written(lambda draft: draft.previous) == first
     assert written(lambda draft: Draft(text="third", previous=draft)) == {"text": "third", "previous": second, "tag": 2}
-
-
-def test_copies_whose_numbers_come_to_equal_their_neighbours_stay_in_place():
-    """Other objects with these values continue the ones that they equal, with a warning."""
-    step = make_dataclass("Step", [("name", str), ("rank", int)])
-    model, steps = holding(list[step]), [{"name": "stir", "rank": 10 + each, "tag": each} for each in (1, 2)]
-    found = updated(model, steps, lambda found: [replace(each, rank=each.rank + 1) for each in found])
-    assert [each.get("tag") for each in found] == [1, 2]
-    with pytest.warns(RingholdWarning, match=r"it keeps|dropped"):
-        found = updated(model, steps, lambda _: [step("stir", 12), step("stir", 13)])
-    assert [each.get("tag") for each in found] == [2, None]
-
-
-@pytest.mark.parametrize(
-    ("kind", "stored", "shifted"),
-    [
-        (date, ["2027-01-01", "2027-01-02"], [date(2027, 1, 2), date(2027, 1, 3)]),
-        (float, [1.5, 3.0], [3.0, 6.0]),
-    ],
-)
-def test_dates_that_all_shift_and_numbers_that_all_double_are_reported(kind, stored, shifted):
-    """Another field tells such an edit from a window that slides on, and so do the given objects."""
-    entry = make_dataclass("Entry", [("at", kind), ("count", int)])
-    model, entries = holding(list[entry]), [{"at": at, "count": 1, "tag": tag} for tag, at in enumerate(stored)]
-
-    def tags(change):
-        return [each.get("tag") for each in updated(model, entries, change)]
-
-    with pytest.warns(RingholdWarning, match="it keeps"):
-        tags(lambda _: [entry(each, 1) for each in shifted])
-    assert tags(lambda found: [found[1], entry(shifted[1], 1)]) == [1, None]
-    assert tags(lambda _: [entry(shifted[0], 1), entry(shifted[1], 7)]) == [1, None]
 
 
 def test_copies_that_differ_only_in_a_generated_value_are_told_apart():
@@ -229,123 +186,28 @@ def test_copies_that_differ_only_in_a_generated_value_are_told_apart():
     assert [each["tag"] for each in found] == [2, 1]
 
 
-def test_a_copy_that_outlives_its_owner_is_reported():
-    desk = create_model("Desk", id=int, user=User | None)
-    desks = [{"id": 1, "user": ANN}, {"id": 2, "user": None}]
-    with pytest.warns(RingholdWarning, match="dropped"):
-        updated(holding(list[desk]), desks, lambda found: [desk(id=2, user=found[0].user.model_copy())])
-
-
-@pytest.mark.parametrize(("kind", "value"), [(str, "pen"), (float, 1.5)])
-def test_a_copy_that_differs_only_in_its_id_is_reported(kind, value):
-    item = make_dataclass("Item", [("id", int), ("it", kind), ("count", int)])
-    with pytest.warns(RingholdWarning, match="dropped"):
-        updated(holding(item), {"id": 1, "it": value, "count": 1, "tag": 1}, lambda found: replace(found, id=2))
-
-
-def swapping_last(new):
-    def swap(found):
-        found[-1] = new(found[-1])
-        return found
-
-    return swap
-
-
-Task = make_dataclass("Task", [("id", str), ("title", str), ("due", int)])
-TASKS = [{"id": "a1", "title": "Pay rent", "due": 1, "tag": 1}, {"id": "b2", "title": "Water", "due": 3, "tag": 2}]
-
-
-@pytest.mark.parametrize("due", [3, 10])
-def test_another_id_with_the_same_key_is_another_object(due):
-    found = updated(holding(list[Task]), TASKS, swapping_last(lambda _: Task("c3", "Water", due)), "refuse")
-    assert found == [TASKS[0], {"id": "c3", "title": "Water", "due": due}]
-
-
-Seat = make_dataclass("Seat", [("role", str), ("name", str), ("floor", int), ("desk", int)])
-SEATS = [
-    {"role": "owner", "name": "Ann", "floor": 1, "desk": 1, "tag": 1},
-    {"role": "guest", "name": "Bob", "floor": 2, "desk": 7, "tag": 2},
-]
-
-
-@pytest.mark.parametrize("new", [Seat("guest", "Cyd", 2, 7), Seat("staff", "Bob", 2, 7)])
-def test_a_new_object_with_another_string_starts_clean_in_a_list_that_is_edited_in_place(new):
-    """That is the given list, or one with a given object. In a list that arrives whole, it is taken for an edit."""
-    model = holding(list[Seat])
-    for stored, change in (SEATS[1:], swapping_last(lambda _: new)), (SEATS, lambda found: [found[0], new]):
-        with pytest.warns(RingholdWarning, match="dropped"):
-            assert "tag" not in updated(model, stored, change)[-1]
-        with pytest.raises(ModelMismatch, match="dropped"):
-            updated(model, stored, change, "refuse")
-    assert updated(model, SEATS, lambda found: [copy.deepcopy(found[0]), new], "refuse")[-1]["tag"] == 2
-
-
-@pytest.mark.parametrize(
-    ("change", "tags"),
-    [
-        (swapping_last(lambda _: Seat("guest", "Bob", 2, 7)), [1, 2]),
-        (swapping_last(lambda _: Seat("guest", "Bob", 5, 5)), [1, 2]),
-        (swapping_last(lambda old: replace(old, name="Rob")), [1, 2]),
-        (lambda found: [replace(found[1], name="Rob"), found[0]], [2, 1]),
-    ],
-)
-def test_a_copy_or_an_object_with_the_same_strings_continues_in_a_list_that_is_edited_in_place(change, tags):
-    assert [each.get("tag") for each in updated(holding(list[Seat]), SEATS, change, "refuse")] == tags
-
-
-def warning_of(model, stored, change):
-    with pytest.warns(RingholdWarning) as caught:
+def refusal_of(model, stored, change):
+    with pytest.raises(ModelMismatch) as caught:
         updated(model, stored, change)
-    (warning,) = caught
-    return str(warning.message)
+    return str(caught.value)
 
 
-def test_a_warning_names_the_key_and_all_unknown_fields_but_no_value():
+def test_a_refusal_names_the_key_and_all_unknown_fields_but_no_value():
     stored = [ANN | {"pin": "hidden"}, BOB | {"note": "hidden"}]
-    text = warning_of(holding(list[User]), stored, lambda _: [User(**EVE), User(name="Zoe", city="Bern")])
+    text = refusal_of(holding(list[User]), stored, lambda _: [User(**EVE), User(name="Zoe", city="Bern")])
     assert "record 'key'" in text
-    assert "dropped: 'admin', 'note', 'pin'. If it is a different object from the stored one, nothing is wrong" in text
+    assert "('admin', 'note', 'pin')" in text
     assert not any(each in text for each in ("hidden", "Ann", "Eve", "Rome"))
 
 
-def test_a_warning_does_not_show_the_keys_of_a_dictionary():
+def test_a_refusal_does_not_show_the_keys_of_a_dictionary():
     box = create_model("Box", name=str, sizes=dict[str, OnErrorOmit[int]])
     stored = [{"name": "a", "sizes": {"hidden": "x"}}]
-    text = warning_of(holding(list[box]), stored, lambda _: [box(name="b", sizes={})])
-    assert "dropped: elements that it can't load." in text
+    text = refusal_of(holding(list[box]), stored, lambda _: [box(name="b", sizes={})])
+    assert "(elements that it can't load)" in text
 
 
-def test_a_warning_does_not_advise_ids_to_a_program_that_has_them():
-    text = warning_of(holding(list[Task]), TASKS, swapping_last(lambda old: replace(old, id="c3")))
-    assert "dropped: 'tag'" in text
-    assert "`id`" not in text
-
-
-def test_one_equal_inner_object_does_not_outweigh_another_key():
-    team = create_model("Team", name=str, size=int, users=list[User])
-    stored = [{"name": "red", "size": 1, "users": [EVE], "tag": 1}]
-    with pytest.warns(RingholdWarning, match="dropped"):
-        found = updated(holding(list[team]), stored, lambda _: [team(name="blue", size=2, users=[User(**EVE)])])
-    assert "tag" not in found[0]
-
-
-def test_a_node_of_a_tree_is_recognized_at_another_depth():
-    class Node(BaseModel):
-        name: str
-        children: list["Node"] = []
-
-    def hoist(nodes):
-        (top,) = (Node.model_validate_json(each.model_dump_json()) for each in nodes)
-        return [top.children.pop(), top]
-
-    leaf = {"name": "leaf", "children": [], "tag": 3}
-    inner = {"name": "inner", "children": [leaf], "tag": 2}
-    top = {"name": "top", "children": [], "tag": 1}
-    assert updated(holding(list[Node]), [top | {"children": [inner]}], hoist) == [inner, top]
-
-
-def test_unchanged_digits_stay_in_an_element_in_doubt():
-    """Nothing else depends on the guess."""
+def test_unchanged_digits_stay_in_a_rebuilt_element():
     line = make_dataclass("Line", [("sku", str), ("added", datetime)])
     stored = {"sku": "ink", "added": "2027-01-01T10:00:00.123456789Z"}
     found = updated(holding(list[line]), [stored], lambda lines: [line("pen", copy.deepcopy(lines[0].added))])
@@ -367,9 +229,10 @@ def test_a_skipped_element_stays_until_all_visible_ones_are_removed(stored, chan
     assert updated(holding(Channels), stored, change) == expected
 
 
-def test_a_copy_of_a_list_keeps_its_skipped_elements_under_another_key():
-    found = updated(holding(dict[str, Channels]), {"home": ["push", "fax"]}, lambda it: {"work": list(it["home"])})
-    assert found == {"work": ["push", "fax"]}
+def test_a_list_keeps_its_skipped_elements_under_another_key_and_a_copy_is_refused():
+    model, stored = holding(dict[str, Channels]), {"home": ["push", "fax"]}
+    assert updated(model, stored, lambda it: {"work": it["home"]}) == {"work": ["push", "fax"]}
+    assert REFUSED in refusal_of(model, stored, lambda it: {"work": list(it["home"])})
 
 
 class Channel(Enum):
@@ -458,13 +321,18 @@ def test_a_field_that_is_renamed_in_each_element_takes_a_constant_number_of_load
     assert found[:2] == [{"name": "user 0", "city": "Oslo", "admin": True}, user(1) | {"city": "Rome"}]
 
 
-def test_a_search_that_takes_too_many_loads_ends_with_a_warning(monkeypatch):
+def test_a_search_that_takes_too_many_loads_is_refused(monkeypatch):
     monkeypatch.setattr(trial_loads, "TRIALS_MAX", 1)
     monkeypatch.setattr(trial_loads, "TRIAL_BYTES_MAX", 0)
+
+    def move(user):
+        user.city = "Oslo"
+        return user
+
     stored = {"name": "Ann", "town": "Rome", "admin": True}
-    with pytest.warns(RingholdWarning, match="too many undeclared fields .* 'admin'"):
-        found = updated(holding(Renamed), stored, lambda user: user.model_copy(update={"city": "Oslo"}))
-    assert found == {"name": "Ann", "city": "Oslo"}
+    with pytest.raises(ModelMismatch, match=r"too many undeclared fields .*'admin'"):
+        updated(holding(Renamed), stored, move)
+    assert updated(holding(Renamed), stored, move, "allow") == {"name": "Ann", "city": "Oslo"}
 
 
 TICKS = count()
@@ -501,7 +369,7 @@ async def test_a_value_that_each_load_generates_changes_nothing_else():
     async with client_of() as client:
         documents = client.namespace("a/").with_codec("json")
         view = client.namespace("a/").with_codec(Codec.json(Account))
-        accounts = client.collection(Account, prefix="a/", on_loss="allow")
+        accounts = client.collection(Account, prefix="a/")
         for write in (
             lambda: view.update("1", renamed),
             lambda: view.transaction(rename),
@@ -517,16 +385,19 @@ async def test_a_value_that_each_load_generates_changes_nothing_else():
 
 @pytest.mark.long
 @virtual_time
-async def test_a_view_reports_the_unknown_fields_that_it_drops():
+async def test_a_view_refuses_to_drop_unknown_fields_unless_that_is_allowed():
     hiding = create_model("Hiding", secret=(str, Field("", exclude=True)))
     async with client_of() as client:
-        await client.set("users", json.dumps([ANN, BOB]))
-        with pytest.warns(RingholdWarning, match="in list, .* 'users' .* dropped: 'admin'"):
-            await client.with_codec(Codec.json(list[User])).update("users", eve_for_ann)
-        await client.set("hiding", '{"secret": "old", "admin": true}')
-        with pytest.warns(RingholdWarning, match="reads but does not write.* 'hiding': 'admin'"):
-            await client.with_codec(Codec.json(hiding)).update("hiding", lambda _: hiding(secret="new"))
-        assert (await client.get("hiding")).value == b"{}"
+        for kind, stored, change, allowed in (
+            (list[User], [ANN, BOB], eve_for_ann, [EVE, BOB]),
+            (hiding, {"secret": "old", "admin": True}, lambda _: hiding(secret="new"), {"admin": True}),
+        ):
+            version = await client.set("k", json.dumps(stored))
+            with pytest.raises(ModelMismatch, match='on_loss="allow"'):
+                await client.with_codec(Codec.json(kind)).update("k", change)
+            assert (await client.get("k")).version == version
+            await client.with_codec(Codec.json(kind, on_loss="allow")).update("k", change)
+            assert json.loads((await client.get("k")).value) == allowed
 
 
 def test_a_flat_record_takes_its_unknown_fields_into_a_new_outer_object():
@@ -650,3 +521,112 @@ async def test_an_inner_object_that_stays_leaves_nothing_to_its_successor(return
         deputy, lead = (ANN, None) if returns_too else ({"name": "Zoe", "city": ANN["city"]}, ANN)
         expected = {"members": [{"name": "Max", "tag": 1, "deputy": deputy}], "lead": lead}
         assert (await documents.get("1")).value == expected
+
+
+def in_steps(*steps):
+    """A transaction that writes the team after each step. A dictionary is a patch."""
+
+    async def run(txn):
+        team = (await txn.get("1")).value
+        for step in steps:
+            if isinstance(step, dict):
+                await txn.patch("1", step)
+                team = (await txn.get("1")).value
+            else:
+                step(team.users)
+                txn.set("1", team)
+
+    return run
+
+
+def remove_ann(users):
+    del users[0]
+
+
+def add_eve(users):
+    users.append(User(**EVE))
+
+
+@pytest.mark.long
+@virtual_time
+async def test_every_edit_of_a_record_keeps_its_unknown_fields_or_is_refused():
+    stored, eve = {"users": [ANN, BOB], "lead": None, "plan": "pro"}, User(**EVE)
+    async with client_of() as client:
+        documents = client.namespace("t/").with_codec("json")
+        teams, view = client.collection(Team, prefix="t/"), client.namespace("t/").with_codec(Codec.json(Team))
+
+        async def by_version(records, users):
+            await records.set("1", Team(users=users), if_version=(await records.get("1")).version)
+
+        async def by_batch(records, users):
+            await records.batch([Set("1", Team(users=users), if_version=(await records.get("1")).version)])
+
+        for write in (
+            *(partial(way, records) for way in (by_version, by_batch) for records in (teams, view)),
+            lambda users: teams.patch("1", {"users": users}),
+            lambda users: teams.patch_matches({"lead": None}, {"users": users}, allow_scan=True),
+            lambda users: teams.transaction(in_steps({"users": users})),
+            lambda users: teams.migrate(lambda _: Team(users=users)),
+        ):
+            await documents.set("1", stored)
+            await write((await teams.get("1")).value.users[1:])
+            assert (await documents.get("1")).value == stored | {"users": [BOB]}
+            with pytest.raises((ModelMismatch, MigrationFailed, PartlyPatched)):
+                await write([eve])
+            assert (await documents.get("1")).value == stored | {"users": [BOB]}
+        with pytest.raises(ModelMismatch, match="replaces a list without reading it"):
+            await view.patch("1", {"users": [eve]})
+        with pytest.raises(ModelMismatch, match=REFUSED):
+            await teams.patch("1", {"lead": User(**BOB)}, remove={"users": [User(**BOB)]})
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_set_for_another_version_fails_its_condition_and_a_repeated_one_applies_once():
+    async with client_of() as client:
+        teams = client.collection(Team, prefix="t/")
+        first = await client.set("t/1", json.dumps({"users": [ANN], "plan": "pro"}))
+        write = partial(teams.set, "1", Team(users=[User(**ANN), User(**EVE)]), if_version=first, request_id=b"r" * 16)
+        assert await write() == await write()
+        with pytest.raises(ConditionNotMet):
+            await teams.set("1", Team(users=[User(**BOB)]), if_version=first)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_the_writes_of_a_transaction_count_together():
+    """An object that has been put back is not missing, and two transactions can replace an object."""
+    taken = []
+
+    def take_ann(users):
+        taken.append(users.pop(0))
+
+    async with client_of() as client:
+        documents, teams = client.namespace("t/").with_codec("json"), client.collection(Team, prefix="t/")
+        await documents.set("1", {"users": [ANN]})
+        for steps in (
+            (remove_ann, add_eve),
+            (add_eve, remove_ann),
+            ({"users": []}, add_eve),
+            (remove_ann, {"lead": EVE}),
+        ):
+            with pytest.raises(ModelMismatch, match=REFUSED):
+                await teams.transaction(in_steps(*steps))
+        await teams.transaction(in_steps(take_ann, lambda users: users.append(taken.pop()), add_eve))
+        assert (await documents.get("1")).value["users"] == [ANN, EVE]
+        await teams.transaction(in_steps(remove_ann))
+        await teams.transaction(in_steps(add_eve))
+        assert (await documents.get("1")).value["users"] == [EVE, EVE]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_migration_to_an_object_drops_only_what_its_function_removes():
+    """The model can't load this record, so nothing tells its former names from unknown fields."""
+    async with client_of() as client:
+        users = client.collection(User, prefix="u/")
+        await client.set("u/1", '{"name": "Ann", "town": "Rome"}')
+        with pytest.raises(MigrationFailed, match=r"field 'town'.*remove them"):
+            await users.migrate(lambda old: User(name=old["name"], city=old["town"]))
+        await users.migrate(lambda old: User(name=old["name"], city=old.pop("town")))
+        assert (await client.get("u/1")).value == b'{"name":"Ann","city":"Rome"}'

@@ -52,7 +52,6 @@ PAGES = (
     *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
     ROOT / "docs" / "reference" / "query-language.md",
     ROOT / "docs" / "reference" / "query-planning.md",
-    ROOT / "docs" / "reference" / "unknown-fields.md",
 )
 
 

@@ -2,6 +2,7 @@
 
 import json
 import math
+import pickle
 from dataclasses import dataclass, make_dataclass
 from datetime import datetime, timedelta
 from time import time_ns
@@ -10,7 +11,7 @@ from typing import Annotated, Any, Literal
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, HttpUrl, PlainSerializer, create_model
 
-from ringhold import AsyncClient, Between, ChangeRefused, Client, Index, ModelMismatch, Set
+from ringhold import AsyncClient, Between, ChangeRefused, Client, Index, MigrationFailed, ModelMismatch, Set
 
 pytestmark = pytest.mark.long
 
@@ -204,10 +205,13 @@ def test_a_migration_lists_the_records_that_it_leaves(client):
     results = {1: {"title": "taken"}, 2: {"title": 5}, 3: {"title": "x", "n": math.inf}, 4: Song("new")}
     store(client, a={"title": "taken", "plays": 0}, b={"n": 1}, c={"n": 2}, d={"n": 3}, e={"n": 4}, f=[])
     before = stored(client)
-    rehearsed = songs.migrate(lambda document: results.get(document.get("n")), dry_run=True)
+    rehearsed = songs.migrate(lambda document: results.get(document.pop("n", None)), dry_run=True)
     assert (rehearsed.rewritten, rehearsed.failed, stored(client)) == (2, 3, before)
-    with pytest.warns(UserWarning, match="4 of the records were not migrated"):
-        done = songs.migrate(lambda document: results.get(document.get("n")))
+    with pytest.raises(MigrationFailed, match="4 of 6 records were not migrated, and 1 were rewritten") as failure:
+        songs.migrate(lambda document: results.get(document.pop("n", None)), page_size=1)
+    done = pickle.loads(pickle.dumps(failure.value)).progress
+    with pytest.raises(MigrationFailed, match="4 of 5 records"):  # the token has stayed before the first failure
+        songs.migrate(lambda document: results.get(document.pop("n", None)), resume_token=done.resume_token)
     assert sorted(each.key for each in done.problems) == [b"b", b"c", b"d", b"f"]
     assert stored(client) == before | {"e": {"title": "new", "plays": 0}}
 

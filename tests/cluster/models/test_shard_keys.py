@@ -31,6 +31,7 @@ from ringhold import (
     Index,
     InvalidRequest,
     KeyNotFound,
+    MigrationFailed,
     ModelMismatch,
     Right,
     Role,
@@ -201,8 +202,8 @@ def test_no_write_changes_a_shard_key(client, orders):
             with pytest.raises(ModelMismatch, match=MOVE_IT):
                 call(records, key, new)
     for moves in (False, True):
-        with pytest.warns(UserWarning, match=MOVE_IT):
-            assert orders.migrate(lambda it: it | {"customer": "cy"}, move_to_shards=moves).failed == 3
+        with pytest.raises(MigrationFailed, match=f"3 of .*{MOVE_IT}"):
+            orders.migrate(lambda it: it | {"customer": "cy"}, move_to_shards=moves)
     with pytest.raises(ModelMismatch, match="must have 1 to 256 bytes"):
         orders.patch("{ann}/1", {"customer": ""})
     assert stored(client) == before
@@ -313,8 +314,8 @@ def test_a_record_outside_of_its_shard_stops_new_collections(client, orders, key
     new.ensure_indexes(check_records=False)
     assert new.count_matches("customer", "nobody") == 0
 
-    with pytest.warns(UserWarning, match="belongs at"):
-        assert new.migrate().failed == 1
+    with pytest.raises(MigrationFailed, match=r"1 of .*belongs at"):
+        new.migrate()
     assert new.migrate(move_to_shards=True, dry_run=True).rewritten == new.migrate(move_to_shards=True).rewritten == 1
     (moved,) = orders_of(client).find("customer", ("ann", 7))
     assert (moved.indexes, moved.ttl_s) == ({"tag": [b"x"]}, pytest.approx(600, abs=200))
@@ -344,8 +345,9 @@ def test_a_collection_gets_a_shard_key_later(client):
         while changes:
             changes.pop()()
 
-    with pytest.warns(UserWarning, match="2 of the records were not migrated"):
-        assert keys(new.migrate(interfere, move_to_shards=True).problems) == [b"3", b"4"]
+    with pytest.raises(MigrationFailed) as failure:
+        new.migrate(interfere, move_to_shards=True)
+    assert keys(failure.value.progress.problems) == [b"3", b"4"]
     old.batch([Delete("3"), Delete("4")])
     with pytest.raises(ChangeRefused, match=r"has got a shard key.*rebuild_indexes"):
         new.ensure_indexes()

@@ -42,7 +42,7 @@ def test_nat_in_a_model_is_named_in_the_error():
     log = create_model("Log", visits=list[visit])
     row = make_dataclass("Row", [("at", datetime)])
     for value in visit(at=pd.NaT), log(visits=[visit(at=pd.NaT)]), row(pd.NaT):
-        for write in encode, ModelWriter(type(value), "warn").encode:
+        for write in encode, ModelWriter(type(value), "refuse").encode:
             with pytest.raises(ValueError, match=r"pandas\.NaT has no form in JSON: use None"):
                 write(value)
 

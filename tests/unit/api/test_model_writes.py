@@ -1,4 +1,4 @@
-"""What writes through a model store, refuse and warn of, by example. test_model_properties.py draws further models."""
+"""What writes through a model store and refuse, by example. test_model_properties.py draws further models."""
 
 import json
 import math
@@ -16,10 +16,11 @@ import pytest
 from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PlainSerializer, SecretStr, create_model
 from support.generated_models import REPEATED_HOUR, Card, Cash, Dog, Email, HighPoint, Pet, Point, Revealed, Twin
 
-from ringhold import InvalidRequest, ModelMismatch
+from ringhold import Codec, InvalidRequest, ModelMismatch
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_patches import ModelPatch
 from ringhold.api.client._models.model_writes import ModelWriter
+from ringhold.api.client._models.unknown_fields import remembered
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
 Hashed = Annotated[str, AfterValidator(lambda text: f"#{text}")]
@@ -35,7 +36,7 @@ def dataclass_holding(annotation: Any) -> Any:
 
 
 def patch_of(model: type, changes: Any = None, add: Any = None) -> ModelPatch:
-    return ModelPatch(writer=ModelWriter(model, "warn"), changes=changes, amounts=add)
+    return ModelPatch(writer=ModelWriter(model, "refuse"), changes=changes, amounts=add)
 
 
 def patched(model: type, stored: Any, changes: Any = None, add: Any = None) -> Any:
@@ -84,25 +85,64 @@ class Tabby(Pet):
         (holding(Pet)(it=Tabby(name="Tom")), {"it": {"name": "Tom"}}, "the class Tabby is not stored"),
     ],
 )
-def test_a_loss_that_the_model_declares_gets_one_warning(value, stored, reason):
-    """It points to the program. The collection can also allow or refuse the loss."""
-    writer = ModelWriter(type(value), "warn")
-    with pytest.warns(UserWarning, match=f"Holder.it will not be read back.*{reason}") as caught:
-        assert [json.loads(writer.encode(value)) for _ in range(2)] == [stored] * 2
-    assert [each.filename for each in caught] == [__file__]
-    assert json.loads(ModelWriter(type(value), "allow").encode(value)) == stored
-    with pytest.raises(ModelMismatch, match=reason):
-        ModelWriter(type(value), "refuse").encode(value)
-    with pytest.raises(InvalidRequest, match="on_loss"):
-        ModelWriter(type(value), "ignore")
+def test_a_loss_that_the_model_declares_is_refused_unless_it_is_allowed(value, stored, reason):
+    """A collection and a typed codec agree."""
+    model = type(value)
+    for encode in ModelWriter(model, "allow").encode, Codec.json(model, on_loss="allow").encode:
+        assert json.loads(encode(value)) == stored
+    for encode in ModelWriter(model, "refuse").encode, Codec.json(model).encode:
+        with pytest.raises(ModelMismatch, match=f'field .it.*{reason}.* on_loss="allow"'):
+            encode(value)
+    with pytest.raises(InvalidRequest, match="on_loss is 'refuse' or 'allow'"):
+        ModelWriter(model, "warn")
 
 
-def test_a_field_that_each_read_sets_anew_gets_a_warning():
-    """As a time of the last change does, which a validator sets."""
-    ticks = count()
-    model = holding(Annotated[int, AfterValidator(lambda _: next(ticks))])
-    with pytest.warns(UserWarning, match="a new value at each read"):
-        ModelWriter(model, "warn").encode(model(it=0))
+@pytest.mark.parametrize(
+    ("kind", "value", "problem"),
+    [
+        (Secretive := holding(SecretStr), Secretive(it="hidden"), "add a field_serializer"),
+        (list[Pet], [Dog(name="Rex")], "as Pet, not as Dog"),
+        (holding(Hashed), {"it": "hidden"}, "changes whenever it is written and read"),
+        (date | None, "soon", r"does not fit datetime.date \| None"),
+        (dict[str, Any], {"day": NOON}, "no type"),
+    ],
+)
+def test_a_codec_refuses_what_would_not_come_back(kind, value, problem):
+    with pytest.raises(ModelMismatch, match=problem):
+        Codec.json(kind).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "stored"),
+    [
+        (holding(Revealed), {"it": "shown"}, b'{"it":"shown"}'),
+        (list[Point], [{"x": 1}], b'[{"x":1}]'),
+        (tuple[date, float], [NOON.date(), 5], b'["2026-01-31",5]'),
+        (dict[int, Decimal], {7: Decimal("1.50")}, b'{"7":"1.50"}'),
+        (set[int] | None, {1}, b"[1]"),
+    ],
+)
+def test_a_codec_stores_what_its_type_converts_as_it_is_given(kind, value, stored):
+    assert Codec.json(kind).encode(value) == stored
+
+
+@pytest.mark.parametrize("is_excluded", [False, True])
+def test_a_field_that_each_read_sets_anew_is_refused_unless_an_edit_leaves_it_to_the_model(is_excluded):
+    ticks = count(1)
+    generated = Annotated[int, Field(default_factory=lambda: next(ticks), exclude=True)]
+    stamped = Annotated[int, AfterValidator(lambda _: next(ticks))]
+    model = create_model("Holder", name=str, it=generated if is_excluded else stamped)
+    writer, stored = ModelWriter(model, "refuse"), b'{"name":"a"}' if is_excluded else b'{"name":"a","it":0}'
+    with pytest.raises(ModelMismatch, match="a new value at each read"):
+        writer.encode(model(name="a", it=0))
+    given = remembered(stored, value := load_model(model, stored))
+    value.name = "b"
+    assert json.loads(writer.encode_over(b"key", stored, value, given))["name"] == "b"
+    assert patched(model, json.loads(stored), {"name": "b"})["name"] == "b"
+    if is_excluded:
+        value.it = -1
+        with pytest.raises(ModelMismatch, match="a new value at each read"):
+            writer.encode_over(b"key", stored, value, given)
 
 
 @pytest.mark.parametrize(
@@ -191,7 +231,7 @@ Booking = create_model(
         (dataclass_holding(dict[int, int]), {"it": {}}, None, {"it.1": 1}, {"it": {"1": 1}}),
         (holding(Point | None), {"it": None}, {"it.x": 1}, {"it.y": 2}, {"it": {"x": 1, "y": 2}}),
         (holding(Point), {"it": {"x": 1, "z": 3}}, {"it.x": "2"}, None, {"it": {"x": 2, "y": 0, "z": 3}}),
-        (holding(Point), {"it": {"x": 1, "z": 3}}, {"it": Point(1)}, None, {"it": {"x": 1, "y": 0}}),
+        (holding(Point), {"it": {"x": 1, "z": 3}}, {"it": Point(1)}, None, {"it": {"x": 1, "y": 0, "z": 3}}),
         (holding(int, Field(ge=0)), {"it": "broken"}, {"it": 1}, None, {"it": 1}),
         (Tolerant, {"status": "lost", "count": 1}, None, {"count": 1}, {"status": "lost", "count": 2}),
         (
@@ -345,9 +385,10 @@ def test_stored_elements_stay_unless_they_would_change_the_new_list(annotation, 
     assert json.loads(result) == {"it": expected}
 
 
-def test_a_patch_with_a_new_value_for_the_list_drops_skipped_elements():
+def test_a_patch_with_a_new_value_for_the_list_keeps_skipped_elements_like_an_update():
     model = holding(list[pydantic.OnErrorOmit[int]])
-    assert patched(model, {"it": ["x", 1]}, {"it": [1]}) == {"it": [1]}
+    assert patched(model, {"it": ["x", 1]}, {"it": [1, 2]}) == {"it": ["x", 1, 2]}
+    assert patched(model, {"it": ["x", 1]}, {"it": []}) == {"it": []}
 
 
 def test_the_defaults_of_a_loaded_dataclass_are_written():

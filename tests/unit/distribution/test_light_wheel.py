@@ -31,7 +31,6 @@ OPTIONAL = {
     "ringhold.api.client._models.model_edits": {"pydantic"},
     "ringhold.api.client._models.model_encodings": {"pydantic_core"},
     "ringhold.api.client._models.plain_models": {"pydantic"},
-    "ringhold.api.client._models.unknown_fields.cached_strings": {"pydantic_core"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }
 """Libraries that a module loads only if the program has an extra, or uses them itself."""

@@ -3,7 +3,7 @@
 A newer version of an application has stored a cart, and an older one, whose `Line` has no `discount`, edits it:
 
     stored      {"lines": [{"sku": "pen", "quantity": 1, "discount": 10}, {"sku": "ink", "quantity": 1}]}
-    the edit    cart.lines = [cart.lines[1], replace(cart.lines[0], quantity=2)]
+    the edit    cart.lines.reverse(); cart.lines[1].quantity = 2
     written     {"lines": [{"sku": "ink", "quantity": 1}, {"sku": "pen", "quantity": 2, "discount": 10}]}
 
 1. Before the application gets the cart, `remembered` notes which very objects are in it (given_objects.py).
@@ -12,18 +12,20 @@ A newer version of an application has stored a cart, and an older one, whose `Li
    If there is no such thing, which is the usual case, the JSON of the new object is the result.
 3. Otherwise both carts are cut into *parts*, one for each object, list and value (written_parts.py). Each old part
    knows the JSON that it was loaded from.
-4. Each new part gets the old one that it continues as its *origin* (part_origins.py). The ink is the very object that
-   was handed out (handed_out.py). The pen is another object, so its values have to tell (matching_rule.py).
+4. Each new part gets the old one that it continues as its *origin* (part_origins.py). Both lines are the very objects
+   that were handed out (handed_out.py).
 5. The JSON of each new part is merged with what is stored for its origin (overlay.py), which gives the pen its
    `discount`. A trial load confirms that this changes nothing that the model reads (carried_parts.py).
-6. If an object may or may not continue one with unknown fields, the write reports a *doubt* (doubt_messages.py).
+6. Had the edit built another `Line` for the pen, one line would have left with unknown fields, and one without an
+   origin would have come. That is a *doubt* (doubts.py), for which the write is refused.
 
-docs/reference/unknown-fields.md states the rule for users, and tests/model/known_edits.py counts its mistakes.
+docs/guide/schema-migrations.md states the rule for users, and tests/model/known_edits.py tests it on generated edits.
 """
 
-from .given_objects import GivenObject, remembered
+from .given_objects import GivenObject, History, remembered
 from .loaded_record import LoadedRecord
+from .object_snapshots import snapshot_of
 from .stored_record import set_field
-from .view_writes import encoded_over
+from .trial_loads import LOADING_ERRORS
 
-__all__ = ["GivenObject", "LoadedRecord", "encoded_over", "remembered", "set_field"]
+__all__ = ["LOADING_ERRORS", "GivenObject", "History", "LoadedRecord", "remembered", "set_field", "snapshot_of"]

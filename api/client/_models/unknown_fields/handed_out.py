@@ -8,28 +8,20 @@ to see what was stored, and the `old` parts belong to that. With a letter for ea
     what the application writes            Cart A, lines [Line C "nib", Line G "pen"]
 
 Both loads come from one record, so B pairs up with E, and C with F. The *original* of "nib" is then F, although none of
-its values says so. G was never handed out. But if its "pen" is the very string that B has, as after a `model_copy`, G
-is a *copy* of E. That proves nothing for a value that both loads share, such as a small integer.
+its values says so. G was never handed out, so it has none.
 
 The tables here are keyed by `id`, which is safe because the snapshots and `old` keep their objects alive.
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 
 from .array_matching import equal_pairs
 from .given_objects import GivenObject
-from .object_snapshots import ARRAYS, Snapshot, counterparts, members_of, snapshot_of
+from .object_snapshots import Snapshot, counterparts, snapshot_of
 from .written_parts import Elements, WrittenPart
-
-
-class TwoLoads(NamedTuple):
-    """The snapshots of one object of the record: as the application was given it, and as the write has loaded it."""
-
-    first: Snapshot
-    second: Snapshot
 
 
 class HandedOut:
@@ -48,7 +40,7 @@ class HandedOut:
         """The `id` of each object that was handed out for a stored part."""
         if not self._given or is_singleton(old.value):
             return set()
-        return {id(first.value) for first, _ in self._snapshots_of(old)}
+        return {id(first.value) for first in self._snapshots_of(old)}
 
     def has_other_depth(self, root: WrittenPart) -> bool:
         """Whether the new outermost object was given as an inner one, or contains the one that was outermost."""
@@ -60,51 +52,20 @@ class HandedOut:
 
     def equal_elements(self, olds: Elements, news: Elements) -> dict[int, int]:
         """Maps the positions of new elements to those that were handed out equal, generated values included."""
-        loaded = {at: first.content() for at, old in olds.items() for first, _ in self._snapshots_of(old)}
+        loaded = {at: first.content() for at, old in olds.items() for first in self._snapshots_of(old)}
         return equal_pairs(loaded, {at: snapshot_of(new.value, set()).content() for at, new in news.items()})
 
-    def sources_of_values(self, olds: Elements, news: Elements) -> dict[int, set[int]]:
-        """Finds for each new element the stored ones of whose very values it has one, as a `model_copy` does."""
-        holders = defaultdict(set)
-        for at, old in olds.items():
-            for each in self._loaded_values(old):
-                holders[each].add(at)
-        sources = {each: found.pop() for each, found in holders.items() if len(found) == 1}
-        return {
-            at: {sources[each] for each in identities(new.value, members_of(new.value)) if each in sources}
-            for at, new in news.items()
-        }
-
-    def is_copy(self, old: WrittenPart, new: WrittenPart) -> bool:
-        """Whether a new object has one of the very values that were loaded for a stored one, wherever it is now."""
-        return not identities(new.value, members_of(new.value)).isdisjoint(self._loaded_values(old))
-
-    def was_assigned(self, field: WrittenPart) -> bool:
-        """Whether the value of a stored field comes from an earlier `set` of the transaction, not from the record."""
-        name = field.field.name if field.field else field.name
-        snapshots = self._snapshots_of(field.parent) if field.parent else []
-        return any(name in first.members and id(first.members[name]) not in self._loaded for first, _ in snapshots)
-
-    def _loaded_values(self, old: WrittenPart) -> Iterator[tuple[Any, int]]:
-        """The `identities` that only a copy of this part can have.
-
-        What both loads have is a singleton, a small number, a literal or a default, which any object may have.
-        """
-        for first, second in self._snapshots_of(old):
-            only_in_first = identities(first.value, first.members) - identities(second.value, second.members)
-            yield from ((name, member) for name, member in only_in_first if member in self._loaded)
-
-    def _snapshots_of(self, old: WrittenPart) -> list[TwoLoads]:
+    def _snapshots_of(self, old: WrittenPart) -> list[Snapshot]:
         return self._snapshots.get(id(old.value), [])
 
     @cached_property
-    def _snapshots(self) -> dict[int, list[TwoLoads]]:
-        """By the `id` of each object of the second load. A transaction may have been given the record several times."""
+    def _snapshots(self) -> dict[int, list[Snapshot]]:
+        """What was handed out, by the `id` of its counterpart in the second load. A transaction may read twice."""
         found = defaultdict(list)
         second_load = snapshot_of(self._old.whole_value, set())
         for each in self._given:
             for first, second in counterparts(each.snapshot, second_load, is_same_text=each.stored == self._stored):
-                found[id(second.value)].append(TwoLoads(first, second))
+                found[id(second.value)].append(first)
         return found
 
     @cached_property
@@ -119,17 +80,6 @@ class HandedOut:
                 found[each, None].append(old)
         return found
 
-    @cached_property
-    def _loaded(self) -> set[int]:
-        """All values that were handed out, without those that the application has assigned since."""
-        objects = (part for each in self._given for load in each.loads for part in load.walk())
-        return {id(member) for each in objects for member in each.members.values()}
-
 
 def is_singleton(value: Any) -> bool:
     return value is None or (isinstance(value, tuple | frozenset) and not value)
-
-
-def identities(value: Any, members: Mapping[Any, Any]) -> set[tuple[Any, int]]:
-    """Tells which very objects an object has in which fields. The positions in an array don't count."""
-    return {(None if isinstance(value, ARRAYS) else name, id(each)) for name, each in members.items()}

@@ -4,19 +4,21 @@ record_matching.py tells which stored part each new one continues, and overlay.p
 how much of the stored JSON can stay without changing what the model loads, or what its indexes find.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
 
 from ...._internal.documents.precision import in_type_of
+from ..model_objects import is_same
 from ..models import ModelField, parsed, unchecked_json
 from .carried_parts import UnknownField, restore_unread
-from .doubt_messages import SKIPPED, Doubt, DoubtsByField, Problem, note_doubt
-from .given_objects import GivenObject
+from .doubts import SKIPPED, Doubt, Problem
+from .given_objects import GivenObject, History
+from .object_snapshots import snapshot_of
 from .overlay import Overlay
 from .record_matching import RecordMatching
-from .stored_record import StoredRecord, remove_field, set_field, undeclared_names
+from .stored_record import StoredRecord, remove_field, set_field
 from .trial_loads import TrialLoads, json_differences
 from .written_parts import FieldPath, SourceDocument, WrittenPart
 
@@ -25,7 +27,8 @@ class LoadedRecord:
     """The `stored` text of a record with the object that it loads as. Raises what `load` and `dump` raise.
 
     `given` are the objects that the application has for this record. The first write is that of the object that it
-    means. Any other object that is written afterwards must be what the model loads from that result.
+    means. Any other object that is written afterwards must be what the model loads from that result. The
+    `history` of a transaction comes with them, or by itself for a patch.
 
     Each write lets an `Overlay` merge the three documents. Whether a stored part can stay is found by trial: the result
     is loaded and written again, and compared with what is meant.
@@ -38,30 +41,28 @@ class LoadedRecord:
         load: Callable[[bytes], Any],
         dump: Callable[[Any], bytes] = unchecked_json,
         given: Sequence[GivenObject] = (),
+        history: History | None = None,
     ) -> None:
         self._record = StoredRecord(text=stored, load=load, dump=dump)
         self.value = self._record.value
         self._given = given
         self._meant: WrittenPart | None = None
-        self._is_patch = False
-        self._doubts: DoubtsByField = {}
+        self._history = history or (given[0].history if given else History())
+        self._patched: set[int] = set()
+        self.doubt: Doubt | None = None
+        """The first reason why the writes so far may have lost unknown fields."""
 
-    @property
-    def doubts(self) -> list[Doubt]:
-        """What the application must be told about the writes so far."""
-        return list(self._doubts.values())
+    def has_shown(self, name: str, value: Any) -> bool:
+        """Whether a load of the record has given this value to a field with this name."""
+        loads = [snapshot_of(self.value, set()), *(load for each in self._given for load in each.loads)]
+        return any(name in it.members and is_same(it.members[name], value) for load in loads for it in load.walk())
 
-    def unknown_fields(self) -> frozenset[str]:
-        """The names of the stored fields that the model lacks, for a message. Empty if it reads them all the same."""
-        parts = self._record.root.containers()
-        return undeclared_names(parts) if any(map(self._record.has_unknown, parts)) else frozenset()
-
-    def treat_as_patch(self) -> None:
-        """A patch names what it changes: objects stay in their fields, and an emptied list keeps skipped elements."""
-        self._is_patch = True
+    def note_patched(self, values: Iterable[Any]) -> None:
+        """Takes the loaded objects and lists that a patch reaches into, which it copies but does not replace."""
+        self._patched.update(map(id, values))
 
     def forget(self, steps: Sequence[ModelField]) -> None:
-        """Drops the stored field at the end of the steps, with any unknown fields in it, as it will be replaced."""
+        """Drops the stored field at the end of the steps, so that its new value does not get the old spelling."""
         remove_field(self._record.document, steps)
 
     def store_excluded(self, steps: Sequence[ModelField], text: bytes) -> None:
@@ -83,7 +84,7 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        may_return = any(each.may_exceed(self._record.text) for each in self._given)
+        may_return = bool(self._history.departures) or any(it.may_exceed(self._record.text) for it in self._given)
         if self._record.is_loaded_whole() and not may_return:  # the usual case: loading loses nothing
             return msgspec.json.encode(parsed(self._record.dump(value)))
         new = self._traced(value)
@@ -122,8 +123,8 @@ class LoadedRecord:
         """Returns the parts of a new object, each with the loaded part that it continues."""
         new = WrittenPart(document=parsed(self._record.dump(value)), value=value)
         if self._meant is None:
-            matching = RecordMatching(record=self._record, given=self._given, is_patch=self._is_patch)
-            self._doubts = matching.match(new)
+            matching = RecordMatching(record=self._record, given=self._given, history=self._history)
+            self.doubt = matching.match(new, self._patched)
             self._meant = new
         elif new.document == self._meant.document:
             return self._meant
@@ -138,13 +139,13 @@ class LoadedRecord:
             return text
         for each in overlay.carried:
             each.remove()
-        for each in restore_unread(document, overlay.carried, self._trials(msgspec.json.encode(document))):
-            name = each.name if isinstance(each, UnknownField) and not each.owner.is_dictionary else SKIPPED
-            note_doubt(self._doubts, each.owner, Problem.UNTRIED, frozenset([name]))
+        if untried := restore_unread(document, overlay.carried, self._trials(msgspec.json.encode(document))):
+            names = {it.name if isinstance(it, UnknownField) and it.owner.has_fields else SKIPPED for it in untried}
+            self.doubt = self.doubt or Doubt(".".join(untried[0].owner.path), Problem.UNTRIED, frozenset(names))
         return msgspec.json.encode(document)
 
     def _overlay(self, **options: Any) -> Overlay:
-        return Overlay(keeps_all_skipped=self._is_patch, **options)
+        return Overlay(patched=self._patched, **options)
 
     def _trials(self, text: bytes) -> TrialLoads:
         return TrialLoads(text=text, read=self._record.read, compare=json_differences)

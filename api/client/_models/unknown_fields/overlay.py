@@ -4,7 +4,7 @@ Three documents meet in each part: the `stored` one, what the model writes for t
 and what it writes for the new one. What only the first has is carried over, and what the last two share is unchanged.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from itertools import chain
 from typing import Any
 
@@ -13,6 +13,7 @@ import msgspec
 from ...._internal.documents.precision import is_read_as, is_respelling
 from ..model_objects import is_same
 from .carried_parts import CarriedPart, SkippedElements, UnknownField
+from .object_snapshots import members_of
 from .written_parts import FieldPath, WrittenPart
 
 
@@ -21,7 +22,8 @@ class Overlay:
 
     In the fields that it `spares`, an unchanged value stays as it is stored. Elsewhere, only rounded numbers and times
     are restored, and with `keeps_replaced` also the values for which the model has read a fallback. A list that
-    has lost all of its loaded elements also loses the skipped ones, except with `keeps_all_skipped`.
+    has lost all of its loaded elements also loses the skipped ones, unless its `id` is among those that are
+    `patched`, because an edit of a patch names the elements that it removes.
     """
 
     def __init__(
@@ -30,12 +32,12 @@ class Overlay:
         restore: Callable[[Any, Any], Any] = lambda stored, written: stored,
         spares: Callable[[FieldPath], bool] = lambda path: False,
         keeps_replaced: bool = False,
-        keeps_all_skipped: bool = False,
+        patched: Container[int] = (),
     ) -> None:
         self._restore = restore
         self._spares = spares
         self._keeps_replaced = keeps_replaced
-        self._keeps_all_skipped = keeps_all_skipped
+        self._patched = patched
         self.carried: list[CarriedPart] = []
         """The unknown fields and skipped elements in the result."""
         self.spared: set[FieldPath] = set()
@@ -89,6 +91,8 @@ class Overlay:
         # An earlier name of a field goes, or an application that reads only that would see an outdated value.
         names = (name for each in new.fields.values() for name in each.other_names)
         known = {*old.document, *new.document, *spellings.values(), *names, *chain(*fallbacks.values())}
+        if id(old.whole_value) not in self._patched:  # a patch has put its value of an excluded field in the record
+            known.update(changed_excluded_names(old, new))
         for name, member in old.stored.items():
             if name not in known and not old.is_pruned(name):
                 result[name] = member
@@ -114,7 +118,7 @@ class Overlay:
         is_unchanged = old.document == new.document and [each.origin for each in parts] == list(old.parts.values())
         if (is_unchanged or isinstance(new.value, set | frozenset)) and self._spare(new):
             parts.sort(key=lambda each: len(old.stored) if places.get(each) is None else places[each])
-        is_emptied = bool(old.parts) and not parts and not self._keeps_all_skipped
+        is_emptied = bool(old.parts) and not parts and id(old.whole_value) not in self._patched
         skipped = {} if is_emptied else skipped_after(kept_places(old, new), set(places.values()) - {None})
         loaded = [self.merged(each) for each in parts]
         if not skipped:
@@ -124,6 +128,15 @@ class Overlay:
             result += [element, *(old.stored[each] for each in skipped.pop(places.get(part), ()))]
         self.carried.append(SkippedElements(new, result, loaded, list(result)))
         return result
+
+
+def changed_excluded_names(old: WrittenPart, new: WrittenPart) -> list[str]:
+    """The names of the fields that the model reads but never writes, and whose stored values are outdated."""
+    excluded = [each for each in old.declared_fields.values() if each.is_excluded]
+    if not excluded or not new.has_fields:
+        return []
+    before, after = members_of(old.value), members_of(new.value)
+    return [name for it in excluded if not is_same(before.get(it.name), after.get(it.name)) for name in it.names]
 
 
 def kept_places(old: WrittenPart, new: WrittenPart) -> set[int]:

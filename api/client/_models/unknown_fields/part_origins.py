@@ -1,45 +1,71 @@
 """Decides which stored part each part of a new object continues, and so which unknown fields it inherits.
 
-`old` is always a part of the record as it was loaded, and `new` one of the object that is written. The whole record is
-matched at once, so that objects can move between lists, fields and dictionaries. For example, a cart has the lines
-`[pen x1, ink x2, cap x3, pad x4]`, and the application writes `[nib x9, ink x2, cap x5, box x4]`:
+`old` is always a part of the record as it was loaded, and `new` one of the object that is written. An edited copy and
+a replacement can be the very same data, so similarity never counts. A new object continues a stored one only if it
 
-1. *An object that the application was given continues itself, wherever it is.* `nib x9` is the very object that was
-   loaded as `pen x1`, so its values do not matter.
-2. *Within two matched parts, what has not changed continues too.* `ink x2` is a copy that equals a stored line.
-3. *Any other object has to be recognized* among the stored ones of its class that are otherwise gone. matching_rule.py
-   has the steps for that. `cap x5` has the key of `cap x3`, and continues it. `box x4` has only the position
-   and the quantity of `pad x4`, so it inherits nothing, and remains in doubt.
+1. is the very object that was handed out for it, wherever it is now;
+2. is the record itself;
+3. has its ID; or
+4. equals it, in the same list or field.
 
-Each match in step 3 leads back to step 2 for the parts within it.
+Scalars, lists and dictionaries belong to the field that holds them. doubts.py judges the objects that remain.
 """
 
-from collections.abc import Iterable, Iterator
-from itertools import groupby
+import inspect
+from collections import Counter
+from collections.abc import Callable, Container, Hashable, Iterable
+from functools import cached_property
+from itertools import product, takewhile
+from typing import Any
+
+from msgspec.json import encode
 
 from ...._internal.documents.precision import is_read_as
+from .array_matching import grouped
 from .handed_out import HandedOut
-from .list_positions import Positions, equal_elements, is_shift
-from .matching_doubts import Doubts
-from .matching_rule import Pair, Place, Verdict, in_edited_list, judge
-from .stored_classes import Contents, StoredClass, classes_in_order, is_named_id
 from .written_parts import Elements, WrittenPart
 
 
-class Matching:
-    """Sets the origins in one new object. With `is_patch`, an object always continues the one in its field."""
+class Contents:
+    """Compares parts without the values that the model generates at each load, such as the current time.
 
-    def __init__(self, *, handed_out: HandedOut, contents: Contents, is_patch: bool) -> None:
+    `generated_fields` returns their classes and names. It costs a load, so it is called only when it is needed.
+    """
+
+    def __init__(self, generated_fields: Callable[[], set[tuple[type, str]]]) -> None:
+        self._generated_fields = generated_fields
+
+    @cached_property
+    def generated(self) -> set[tuple[type, str]]:
+        return self._generated_fields()
+
+    def of(self, part: WrittenPart) -> bytes:
+        has_generated = part.is_container and self.generated
+        return encode(self._without_generated(part) if has_generated else part.document)
+
+    def _without_generated(self, part: WrittenPart) -> object:
+        if not part.is_container:
+            return part.document
+        names = [name for name in part.parts if (part.kind, name) not in self.generated]
+        members = {name: self._without_generated(part.parts[name]) for name in names}
+        return members if part.is_object else list(members.values())
+
+
+class Matching:
+    """Sets the origins in one new object.
+
+    `patched` has the `id` of each loaded object that a patch reaches into. Its changed copy stays in its field.
+    """
+
+    def __init__(self, *, handed_out: HandedOut, contents: Contents, patched: Container[int] = ()) -> None:
         self._handed_out = handed_out
         self._contents = contents
-        self._is_patch = is_patch
+        self._patched = patched
         self._continued: set[WrittenPart] = set()
-        self._edited_in_place: set[WrittenPart] = set()
-        """The new lists and dictionaries that the application was given, or that hold an object that it was given."""
-        self._positions = Positions()
-        self.doubts = Doubts(self._is_unmatched)
         self.removed: list[WrittenPart] = []
         """The stored objects and lists that nothing continues."""
+        self.added: list[WrittenPart] = []
+        """The new objects and lists that continue nothing."""
 
     def exclude_continued(self, old: WrittenPart, earlier: "Matching") -> None:
         """Leaves the parts of `old` that live on elsewhere to their very objects: no other object continues them."""
@@ -62,159 +88,134 @@ class Matching:
                 self._link(old.parts[name], new.parts[name])
 
     def match_all(self, old: WrittenPart, new: WrittenPart) -> None:
-        """Takes the three steps, for a whole record or for a part that the application has put back."""
+        """Applies the whole rule, to a record or to a part that the application has put back."""
         olds, news = old.containers(), new.containers()
-        self._match_given_objects(news)
+        for part in news:
+            if len(originals := self._handed_out.originals(part)) == 1:
+                self._link(originals[0], part)
         if new.origin is None:  # the record keeps its unknown fields, even if the earlier object has moved into it
             self._link(old, new)
         for origin, part in [(each.origin, each) for each in news if each.origin in self._continued]:
-            self._match_unchanged(origin, part)
-        self._recognize_others(olds, news)
+            self._match_members(origin, part)
+        self._match_moved_ids(olds, news)
         self.removed = list(filter(self._is_unmatched, olds))
+        self.added = list(filter(self._is_unmatched, news))
 
     def _link(self, old: WrittenPart, new: WrittenPart) -> None:
         new.continue_from(old)
         self._continued.add(old)
 
     def _match(self, old: WrittenPart, new: WrittenPart) -> None:
-        self._link(old, new)
-        if new.is_container:
-            self._match_unchanged(old, new)
+        if may_continue(old, new):
+            self._link(old, new)
+            if new.is_container:
+                self._match_members(old, new)
 
     def _is_unmatched(self, part: WrittenPart) -> bool:
         return part.origin is None and part not in self._continued
 
-    # Step 1: the objects that the application was given
+    def _unmatched_in(self, part: WrittenPart) -> dict[Any, WrittenPart]:
+        """Its free members. A stored scalar is always free, because its owner may be in several places."""
+        parts = part.parts.items()
+        return {name: it for name, it in parts if self._is_unmatched(it) or not (it.is_container or it.origin)}
 
-    def _match_given_objects(self, news: list[WrittenPart]) -> None:
-        for new in news:
-            if len(originals := self._handed_out.originals(new)) == 1:
-                self._link(originals[0], new)
-                self._edited_in_place.update(each for each in (new, new.parent) if each and not each.has_fields)
-
-    # Step 2: what has not changed within two matched parts. The positions of the rest are noted for step 3.
-
-    def _match_unchanged(self, old: WrittenPart, new: WrittenPart) -> None:
+    def _match_members(self, old: WrittenPart, new: WrittenPart) -> None:
+        """Matches what two matched parts have in the same field, or in the same list."""
         if type(old.document) is not type(new.document) or (old.is_stored_as_written and not old.has_containers):
             return
-        olds = {name: each for name, each in old.parts.items() if not each.is_container or self._is_unmatched(each)}
-        news = {name: each for name, each in new.parts.items() if each.origin is None}
-        if not new.is_list:
-            for name in (name for name in news if name in olds):
-                self._match_field(olds[name], news[name])
-        elif olds and news:
-            self._match_equal_elements(olds, news)
-            self._note_positions(old, new)
-
-    def _match_field(self, old: WrittenPart, new: WrittenPart) -> None:
-        """A scalar, a list or a dictionary belongs to its field, even if it has changed. An object may have moved."""
-        if not may_continue(old, new):
+        if new.is_list:
+            self._match_ids(old.parts.values(), new.parts.values())
+            self._match_equal_elements(self._unmatched_in(old), self._unmatched_in(new))
             return
-        may_be_another_object = old.is_object and new.is_object and not old.is_dictionary and not self._is_patch
-        if may_be_another_object and self._contents.of(old) != self._contents.of(new):
-            self._positions.note_field(old, new)
-        else:
-            self._match(old, new)
+        olds = self._unmatched_in(old)
+        for name, part in self._unmatched_in(new).items():
+            if name in olds and self._stays_in_field(olds[name], part):
+                self._match(olds[name], part)
+
+    def _stays_in_field(self, old: WrittenPart, new: WrittenPart) -> bool:
+        if new.is_container and not old.is_container:
+            return False
+        if not (old.is_model_object and new.is_container) or id(old.whole_value) in self._patched:
+            return True
+        has_same_id = old.identifier is not None and old.identifier == new.identifier
+        return has_same_id or self._contents.of(old) == self._contents.of(new)
+
+    def _match_ids(self, olds: Iterable[WrittenPart], news: Iterable[WrittenPart]) -> None:
+        """An ID that several of the stored objects have, or several of the new ones, identifies none of them."""
+        sources, targets = (grouped({it: it.identifier for it in parts if it.identifier}) for parts in (olds, news))
+        for identifier, same_id in targets.items():
+            before, after = (grouped({it: it.model_class for it in parts}) for parts in (sources[identifier], same_id))
+            for old, new in product(only_ones(before.values()), only_ones(after.values())):
+                if self._is_unmatched(old) and self._is_unmatched(new):
+                    self._match(old, new)
+
+    def _match_moved_ids(self, olds: list[WrittenPart], news: list[WrittenPart]) -> None:
+        """Follows an ID to another list or field, unless its class has the same IDs in several, as line numbers do."""
+        if not any(self._is_unmatched(each) and each.identifier for each in olds):
+            return
+        for kind, stored in grouped({each: each.model_class for each in olds if each.identifier}).items():
+            if len({each.identifier for each in stored}) == len(stored):
+                self._match_ids(stored, [each for each in news if kind in inspect.getmro(each.model_class)])
 
     def _match_equal_elements(self, olds: Elements, news: Elements) -> None:
+        if not olds or not news:
+            return
         pairs = {}
         if any(each.is_container for each in news.values()) and self._contents.generated:
             pairs = self._handed_out.equal_elements(olds, news)
         pairs |= equal_elements(without(olds, pairs.values()), without(news, pairs), self._contents.of)
-        moved = {at: source for at, source in pairs.items() if at != source}
-        if moved and len(pairs) < len(news) and is_shift(olds, news, self._contents.of):
-            for at in self._copies_among_shifted(olds, news, moved):
-                del pairs[at]
         for at, source in pairs.items():
-            if may_continue(olds[source], news[at]):
-                self._match(olds[source], news[at])
+            self._match(olds[source], news[at])
 
-    def _copies_among_shifted(self, olds: Elements, news: Elements, moved: dict[int, int]) -> list[int]:
-        """Elements that seem to have `moved` may only have come to equal their neighbours, which is a doubt.
-
-        If they are copies of the elements in their positions, that settles it, and they are left to step 3.
-        """
-        sources = self._handed_out.sources_of_values(olds, news)
-        if all(at in sources[at] for at in moved):
-            self.doubts.contest(news[at] for at in moved)
-            return list(moved)
-        for at, source in moved.items():
-            if not any(map(is_named_id, news[at].parts.values())):
-                self.doubts.note(news[at], [olds[source]])
-        return []
-
-    def _note_positions(self, old: WrittenPart, new: WrittenPart) -> None:
-        olds = {at: each for at, each in old.parts.items() if each.is_container and self._is_unmatched(each)}
-        news = {at: each for at, each in new.parts.items() if each.is_container and self._is_unmatched(each)}
-        if not olds or not news:
-            return
-        matched = {at: each.origin.name for at, each in new.parts.items() if each.origin and each.origin.parent is old}
-        self._positions.note_elements(olds, news, matched, self._handed_out.sources_of_values(olds, news))
-
-    # Step 3: any other object
-
-    def _recognize_others(self, all_olds: list[WrittenPart], all_news: list[WrittenPart]) -> None:
-        """If several pairs fit, the one with the most equal values wins. So the pairs are judged by their points."""
-        for stored, olds, news in classes_in_order(all_olds, all_news, self._is_unmatched, self._stored_class):
-            ranked = sorted(self._pairs(stored, olds, news), key=lambda each: -each.points)
-            for _, tied in groupby(ranked, lambda each: each.points):
-                self._match_tied({pair: self._verdict(pair) for pair in tied if self._is_open(pair)})
-            self.doubts.note_close_calls(ranked)
-            self._guess_for_digits(ranked)
-
-    def _stored_class(self, stored: list[WrittenPart]) -> StoredClass:
-        return StoredClass(stored=stored, content=self._contents.of, was_assigned=self._handed_out.was_assigned)
-
-    def _pairs(self, stored: StoredClass, olds: list[WrittenPart], news: list[WrittenPart]) -> Iterator[Pair]:
-        """Compares each new object with the stored ones that its values or its position suggest."""
-        available, positions = set(olds), self._positions
-        for new, suggested, crowd in stored.suggestions(olds, news):
-            if crowd and not self._has_unmatched_owner(new):
-                self.doubts.note(new, crowd)
-            for old in dict.fromkeys([*positions.nearby(new), *suggested]):
-                if old in available:
-                    yield stored.compared(old, new, positions.place(old, new), is_copy=positions.is_copy(old, new))
-
-    def _match_tied(self, verdicts: dict[Pair, Verdict]) -> None:
-        """Matches pairs with equal points. Between two that fit the same object, only a copy or a field decides."""
-        self.doubts.note_ties(verdicts)
-        for pair, verdict in verdicts.items():
-            is_clear = pair.is_copy or not self.doubts.is_contested(pair)
-            if verdict.fits and self._is_open(pair) and (is_clear or pair.place is Place.SAME_FIELD):
-                self._match(pair.old, pair.new)
-            is_certain = verdict is Verdict.DIFFERENT or (verdict is Verdict.SAME and is_clear)
-            if not is_certain:
-                self.doubts.note(pair.new, [pair.old])
-
-    def _guess_for_digits(self, ranked: list[Pair]) -> None:
-        """Matches by position where only digits are at stake, because a wrong guess then does no harm."""
-        may_have_moved = {new for new, olds in self.doubts.noted if olds != [self._positions.predecessor(new)]}
-        for pair in ranked:
-            is_left = pair.place is Place.SAME_POSITION and self._is_open(pair) and pair.new not in may_have_moved
-            if is_left and differs_only_in_digits(pair.old):
-                self._match(pair.old, pair.new)
-
-    def _is_open(self, pair: Pair) -> bool:
-        return self._is_unmatched(pair.old) and self._is_unmatched(pair.new)
-
-    def _verdict(self, pair: Pair) -> Verdict:
-        owners = self._has_unmatched_owner(pair.old) + self._has_unmatched_owner(pair.new)
-        verdict = judge(pair, unmatched_owners=owners)
-        if pair.new.parent not in self._edited_in_place:
-            return verdict
-        revised = in_edited_list(pair, verdict)
-        return verdict if revised is verdict or self._handed_out.is_copy(pair.old, pair.new) else revised
-
-    def _has_unmatched_owner(self, part: WrittenPart) -> bool:
-        return part.parent is not None and part.parent.has_fields and self._is_unmatched(part.parent)
+    def restore_digits(self) -> None:
+        """Matches by field and position where nothing is at stake but the digits of numbers that have not changed."""
+        for new in filter(self._is_unmatched, self.added):
+            if new.parent is None or (owner := new.parent.origin) is None:
+                continue
+            old = owner.parts.get(new.name)
+            has_shifted = owner.is_list and len(owner.parts) != len(new.parent.parts)
+            if old is not None and not has_shifted and self._is_unmatched(old) and has_only_digits(old):
+                self._match(old, new)
 
 
 def may_continue(old: WrittenPart, new: WrittenPart) -> bool:
     """The unknown fields of one member of a union don't belong to another."""
-    return isinstance(new.value, old.kind) or not (old.has_fields and new.has_fields)
+    return issubclass(new.model_class, old.model_class) or not (old.has_fields and new.has_fields)
 
 
-def differs_only_in_digits(old: WrittenPart) -> bool:
+def only_ones(groups: Iterable[list[WrittenPart]]) -> list[WrittenPart]:
+    return [each[0] for each in groups if len(each) == 1]
+
+
+def equal_elements(olds: Elements, news: Elements, content: Callable[[WrittenPart], Hashable]) -> dict[int, int]:
+    """Maps the positions of new elements to those of the stored ones that they equal.
+
+    Equal objects that differ in the record can be told apart only as long as each stays in its position.
+    """
+    before, after = ({at: content(each) for at, each in it.items()} for it in (olds, news))
+    # After a single insertion or removal, the other elements are in line from the start or from the end.
+    in_line = zip(before.values(), after.values(), strict=False)
+    head = Counter(old for old, _ in takewhile(lambda pair: pair[0] == pair[1], in_line))
+    pairs: dict[int, int] = {}
+    groups = grouped(before)
+    for text, new in grouped(after).items():
+        old = groups[text]
+        if are_interchangeable([olds[at] for at in old]):
+            tail = min(len(old), len(new)) - head[text]
+            kept = [[*it[: head[text]], *it[len(it) - tail :]] for it in (new, old)]
+            pairs.update(zip(*kept, strict=True))
+        elif {*old} <= {*new}:
+            pairs.update(zip(old, old, strict=True))
+    return pairs
+
+
+def are_interchangeable(equals: list[WrittenPart]) -> bool:
+    if len(equals) < 2 or all(not each.is_container or has_only_digits(each) for each in equals):
+        return True
+    return all(each.stored == equals[0].stored for each in equals)
+
+
+def has_only_digits(old: WrittenPart) -> bool:
     """Whether the model would write a stored part again as it is, apart from rounding."""
     if old.is_stored_as_written:
         return True
@@ -222,7 +223,7 @@ def differs_only_in_digits(old: WrittenPart) -> bool:
         return is_read_as(old.stored, old.document)
     read = [each for each in old.parts.values() if each.place is not None]
     is_all_read = type(old.stored) is type(old.document) and len(read) == len(old.stored)
-    return is_all_read and all(map(differs_only_in_digits, read))
+    return is_all_read and all(map(has_only_digits, read))
 
 
 def without(elements: Elements, positions: Iterable[int]) -> Elements:

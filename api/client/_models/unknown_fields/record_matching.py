@@ -2,64 +2,65 @@
 
 Usually one `Matching` of the whole record does it. But a transaction can take an object out of the record with one
 `set` or `patch`, and put it back with a later `set`. By then, the record no longer has its unknown fields, so the
-object is matched with the record as it was when the object left.
+object is matched with the record as it was when the object left. If a later write adds a copy instead, that is the same
+doubt as in a single write.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import cached_property, partial
 
-from .doubt_messages import DoubtsByField, Problem, note_doubt
-from .given_objects import GivenObject
+from msgspec.json import encode
+
+from .doubts import Departure, Doubt, doubt_about
+from .given_objects import GivenObject, History
 from .handed_out import HandedOut
-from .part_origins import Matching
-from .stored_classes import Contents
-from .stored_record import StoredRecord, undeclared_names
+from .part_origins import Contents, Matching
+from .stored_record import StoredRecord
 from .written_parts import WrittenPart
 
 
 class RecordMatching:
     """Finds origins in one state of a `record`, for which the application was `given` some objects."""
 
-    def __init__(self, *, record: StoredRecord, given: Sequence[GivenObject], is_patch: bool) -> None:
+    def __init__(self, *, record: StoredRecord, given: Sequence[GivenObject], history: History) -> None:
         self._record = record
         self._given = given
-        self._is_patch = is_patch
-        self._removed = given[0].removed if given else {}
-        """The objects that a `set` has taken out of the record. All writes of a transaction share this table."""
+        self._history = history
 
-    def match(self, new: WrittenPart) -> DoubtsByField:
+    def match(self, new: WrittenPart, patched: Container[int]) -> Doubt | None:
         """Sets the origins in the object that the application means, and returns what remains in doubt."""
-        doubts = self._match_returned(new)
-        matching = self._matching()
-        if unpatched := self._before_patches():
+        self._match_returned(new)
+        matching = Matching(handed_out=self._handed_out, contents=self._contents, patched=patched)
+        unpatched = self._before_patches()
+        if unpatched or self._history.departures:
             matching.match_all(self._record.root, new)
         else:
             matching.match_record(self._record.root, new)
         for each in unpatched:
-            doubts |= each._match_leftovers(new)
-        self._note_doubts(doubts, matching)
+            each._match_leftovers(new)
         for part in matching.removed:
             match_if_put_back = partial(self._match_again, part, earlier=matching)
-            self._removed |= dict.fromkeys(self._handed_out.ids_of(part), match_if_put_back)
-        return doubts
+            self._history.removed |= dict.fromkeys(self._handed_out.ids_of(part), match_if_put_back)
+        doubt = self._doubt(new, matching)
+        matching.restore_digits()
+        return doubt
 
-    def _note_doubts(self, doubts: DoubtsByField, matching: Matching) -> None:
-        """Only the doubts matter on which unknown fields depend. Each field gets one, and a loss comes first."""
-        has_unknown = self._record.has_unknown
-        for part, at_stake in matching.doubts.remaining():
-            noted = doubts.get(part.path)
-            if noted is not None and noted.is_loss:  # only further names matter, which takes no trial load
-                if part.origin is None:
-                    note_doubt(doubts, part, noted.problem, undeclared_names(at_stake))
-            elif not any(map(has_unknown, at_stake)):
-                continue
-            elif part.origin is not None and has_unknown(part.origin):
-                note_doubt(doubts, part, Problem.KEPT, undeclared_names([part.origin]))
-            else:
-                note_doubt(doubts, part, Problem.DROPPED, undeclared_names(at_stake))
+    def _doubt(self, new: WrittenPart, matching: Matching) -> Doubt | None:
+        """Judges this write together with the earlier ones. It enters the history unless it is in doubt."""
+        history = self._history
+        departures = [Departure(each, self._record) for each in matching.removed if each.unknown_places()]
+        if history.departures:
+            departures += self._still_away(new)
+        arrivals = [*history.arrivals, *(each for each in matching.added if each.origin is None)]
+        if (doubt := doubt_about(departures, arrivals)) is None:
+            history.departures, history.arrivals = departures, arrivals
+        return doubt
 
-    def _matching(self) -> Matching:
-        return Matching(handed_out=self._handed_out, contents=self._contents, is_patch=self._is_patch)
+    def _still_away(self, new: WrittenPart) -> list[Departure]:
+        """The earlier departures, without the objects that this write puts back."""
+        origins = [each.origin for each in new.containers() if each.origin and not each.origin.is_stored_as_written]
+        present = {encode(each.stored) for each in origins}
+        return [each for each in self._history.departures if encode(each.part.stored) not in present]
 
     @cached_property
     def _handed_out(self) -> HandedOut:
@@ -71,13 +72,12 @@ class RecordMatching:
 
     # The objects that have left the record in an earlier write of the transaction
 
-    def _match_returned(self, new: WrittenPart) -> DoubtsByField:
+    def _match_returned(self, new: WrittenPart) -> None:
         """Matches the objects that an earlier `set` has removed, with the record of that time."""
-        doubts: DoubtsByField = {}
-        for part in reversed(new.containers()) if self._removed else ():
-            if id(part.value) in self._removed and not self._handed_out.originals(part):
-                doubts |= self._removed[id(part.value)](part)
-        return doubts
+        removed = self._history.removed
+        for part in reversed(new.containers()) if removed else ():
+            if id(part.value) in removed and not self._handed_out.originals(part):
+                removed[id(part.value)](part)
 
     def _before_patches(self) -> list["RecordMatching"]:
         """The states in which the application has received the record before a patch, if they had something to keep."""
@@ -86,27 +86,21 @@ class RecordMatching:
             if type(each.snapshot.value) is type(now.value) and each.stored != now.text:
                 earlier = StoredRecord(text=each.stored, load=now.load, dump=now.dump)
                 if not earlier.is_loaded_whole():
-                    states.append(RecordMatching(record=earlier, given=[each], is_patch=False))
+                    states.append(RecordMatching(record=earlier, given=[each], history=self._history))
         return states
 
-    def _match_leftovers(self, new: WrittenPart) -> DoubtsByField:
+    def _match_leftovers(self, new: WrittenPart) -> None:
         """Matches the objects of this record that a patch has removed and a later write puts back."""
-        doubts: DoubtsByField = {}
         for part in new.containers():
-            is_left = part.origin is None or not part.origin.is_container  # it may take the place of a null
-            if is_left and len(originals := self._handed_out.originals(part)) == 1:
-                doubts |= self._match_again(originals[0], part)
-        return doubts
+            if part.origin is None and len(originals := self._handed_out.originals(part)) == 1:
+                self._match_again(originals[0], part)
 
-    def _match_again(self, old: WrittenPart, new: WrittenPart, earlier: Matching | None = None) -> DoubtsByField:
+    def _match_again(self, old: WrittenPart, new: WrittenPart, earlier: Matching | None = None) -> None:
         """Matches an object that has left this record, for the write that puts it back.
 
         `earlier` is the matching of the write that removed it. Its inner objects may have stayed in the record.
         """
-        matching = self._matching()
+        matching = Matching(handed_out=self._handed_out, contents=self._contents)
         if earlier is not None:
             matching.exclude_continued(old, earlier)
         matching.match_all(old, new)
-        doubts: DoubtsByField = {}
-        self._note_doubts(doubts, matching)
-        return doubts

@@ -1,11 +1,10 @@
 """A record as it is stored, beside what its model makes of it. The difference is what a write has to keep."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
 
 from ..models import ModelField, parsed
-from .doubt_messages import SKIPPED
 from .written_parts import SourceDocument, WrittenPart
 
 
@@ -54,13 +53,6 @@ class StoredRecord:
             if field.parent and not field.parent.is_dictionary:
                 (stable if is_equal else varying).add((field.parent.kind, field.name))
         return varying - stable  # an ID may be stored for some objects, and generated for the others
-
-
-def undeclared_names(olds: Iterable[WrittenPart]) -> frozenset[str]:
-    """The names of what the record has directly in these parts, and the model does not declare."""
-    return frozenset(
-        place if old.is_object and not old.is_dictionary else SKIPPED for old in olds for place in old.unknown_places()
-    )
 
 
 def is_contained(stored: Any, written: Any) -> bool:

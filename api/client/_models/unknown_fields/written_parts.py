@@ -40,6 +40,8 @@ FieldPath: TypeAlias = tuple[str, ...]
 Elements: TypeAlias = Mapping[int, "WrittenPart"]
 """Some elements of a list, by their positions."""
 
+ID_NAMES = ("id", "_id")
+
 
 class WrittenPart:
     """A part of an object, and the `document` that the model writes for it. `value` is None if it is not known.
@@ -103,10 +105,32 @@ class WrittenPart:
         return any(map(is_mapping, self.types)) and not any(map(is_typeddict, self.types))
 
     @property
-    def is_default(self) -> bool:
-        """Whether the record lacks this loaded field. A required one must come from an earlier name."""
-        is_missing = self.place is None and self.parent is not None and not self.parent.is_stored_as_written
-        return is_missing and not (self.field and self.field.is_required)
+    def is_model_object(self) -> bool:
+        """Whether it is an object with a fixed set of fields, and so one that may have unknown fields."""
+        if self.has_fields or not self.is_object:
+            return self.has_fields
+        return not self.is_dictionary and (any(map(is_typeddict, self.types)) or bool(self.unknown_places()))
+
+    @cached_property
+    def model_class(self) -> Any:
+        """Its class without type arguments. The model converts a dictionary to the only class that its place allows."""
+        kind = self.kind
+        if kind is dict and not self.is_dictionary:
+            declared = [each for each in self.types if is_model(each) or is_attrs(each)]
+            kind = declared[0] if len(declared) == 1 else dict
+        return (kind.__pydantic_generic_metadata__["origin"] or kind) if is_pydantic(kind) else kind
+
+    @cached_property
+    def identifier(self) -> bytes | None:
+        """The JSON of its field `id` or `_id`. None if that is null, or if the model has only filled in a default."""
+        if not self.is_object or self.is_dictionary:
+            return None
+        for name in self.document:
+            field = self.fields.get(name)
+            if (name in ID_NAMES or (field and field.name in ID_NAMES)) and self.document[name] is not None:
+                is_default = not self.is_stored_as_written and self.parts[name].place is None
+                return None if is_default else msgspec.json.encode(self.document[name])
+        return None
 
     @property
     def location(self) -> Path:
@@ -134,7 +158,7 @@ class WrittenPart:
         return not {dict, list}.isdisjoint(map(type, members))
 
     @property
-    def _declared_fields(self) -> Mapping[str, ModelField]:
+    def declared_fields(self) -> Mapping[str, ModelField]:
         if is_model(self.kind):
             return model_fields(self.kind, self.within)
         return attrs_fields(self.kind) if self.has_fields else {}
@@ -142,7 +166,7 @@ class WrittenPart:
     @cached_property
     def fields(self) -> dict[str, ModelField]:
         """The model's fields, by the names that they have in the document."""
-        return {each.stored_name: each for each in self._declared_fields.values() if each.stored_name in self.document}
+        return {each.stored_name: each for each in self.declared_fields.values() if each.stored_name in self.document}
 
     @cached_property
     def parts(self) -> dict[Any, "WrittenPart"]:
@@ -218,7 +242,7 @@ class WrittenPart:
         if not self.is_object:
             missing = (at for at in range(len(self.stored)) if at not in known)
             return [at for at in missing if not (self.is_list and self.loaded_alone(self.stored[at]))]
-        declared = (*self._declared_fields.values(), *computed_fields(self.kind).values())
+        declared = (*self.declared_fields.values(), *computed_fields(self.kind).values())
         known.update(name for each in declared for name in each.names)
         return [name for name in self.stored if name not in known and not self.is_pruned(name)]
 

@@ -1,0 +1,66 @@
+"""Writes the values of JSON views: those of `Codec.json(kind)` by the rules of a collection (P18), and plain JSON.
+
+A codec's type need not be a model. A value is stored as it is given, with the spelling of the codec "json".
+"""
+
+from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
+from typing import Any
+
+from ..._internal.documents.json_values import encode_json, to_json_types
+from .._core.value_codecs import OnLoss, decode_json
+from .model_objects import Path, converted_by_msgspec, differences
+from .model_writes import ModelWriter
+from .models import is_model, mismatch
+from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
+
+
+class CodecWriter(ModelWriter):
+    """Encodes the values that `decode` reads as a `kind`. Raises ModelMismatch, and what `encode_json` raises."""
+
+    def __init__(self, kind: Any, on_loss: OnLoss, decode: Callable[[bytes], Any]) -> None:
+        super().__init__(kind, on_loss)
+        self._decode = decode
+
+    def load(self, text: bytes) -> Any:
+        try:
+            return self._decode(text)
+        except ValueError as error:
+            raise mismatch(self.model, error) from error
+
+    def dump(self, value: Any) -> bytes:
+        return encode_json(value, to_json_types)
+
+    def encode_over(
+        self,
+        key: bytes,
+        stored: bytes,
+        value: Any,
+        given: Sequence[GivenObject] = (),
+        index_entries: Callable[[bytes], object] = lambda text: None,
+    ) -> bytes:
+        with suppress(*LOADING_ERRORS):  # the full write has the same error, unless the record explains it
+            if not any(each.may_exceed(stored) for each in given) and self.dump(self.load(stored)) == stored:
+                return self.encode(value)  # the usual case
+        return super().encode_over(key, stored, value, given, index_entries)
+
+    def checked(
+        self,
+        value: Any,
+        write: Callable[[Any], bytes],
+        validated: Collection[Path] = (),
+        over: LoadedRecord | None = None,
+    ) -> bytes:
+        text = write(value)
+        loaded = self.load(text)
+        if differing := list(differences(value, loaded)):
+            if not is_model(type(value)):  # no model converts it, as it would a dictionary that stands for an object
+                with suppress(TypeError, ValueError):  # the differences remain, and say more
+                    differing = list(differences(converted_by_msgspec(value, self.model), loaded))
+            self._check_losses(loaded, write(loaded), differing, validated, over)
+        return text
+
+
+def with_stored_digits(stored: bytes, value: Any, given: Sequence[GivenObject]) -> bytes:
+    """The plain JSON of a value, in which unchanged numbers have the digits of the record. Raises ValueError."""
+    return LoadedRecord(stored=stored, load=decode_json, dump=encode_json, given=given).updated(value)
