@@ -21,9 +21,11 @@ BEGIN_TIMEOUT_S = 120.0
 """A snapshot takes three commits in a row if they are slow, and the attempts of the call must grow to that time."""
 
 
-def begin_snapshot(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:
+def begin_snapshot(client: Client, *, begins_journal: bool = False, is_export: bool = False) -> BeginInstantResponse:
     """Take a consistent snapshot of the cluster. Raises RingholdError."""
-    return client.admin.backups.begin(LEASE_S, begins_journal=begins_journal, timeout=BEGIN_TIMEOUT_S)
+    return client.admin.backups.begin(
+        LEASE_S, begins_journal=begins_journal, is_export=is_export, timeout=BEGIN_TIMEOUT_S
+    )
 
 
 def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:

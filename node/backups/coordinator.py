@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil
 
+from ...api._internal.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, HoldRequest, ReleaseRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
@@ -51,6 +52,10 @@ class WantedSnapshot:
         if self.kept_from is not None:
             if group != SYSTEM_GROUP and not keeps_interval(reply, self.kept_from[group]):
                 raise journal_lost(group)
+        elif not reply.has_room and self.id.startswith(EXPORT_ID_PREFIX):
+            limits = f"at most {INSTANTS_MAX} snapshots, and at most {EXPORT_SNAPSHOTS_MAX} of them for exports"
+            message = f"the cluster keeps {limits}: wait until another export or backup has ended"
+            raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(EXPORT_SNAPSHOTS_MAX)})
         elif not reply.has_room:
             message = f"the cluster keeps at most {INSTANTS_MAX} backup snapshots: wait until another backup has ended"
             raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(INSTANTS_MAX)})

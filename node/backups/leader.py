@@ -122,6 +122,8 @@ class BackupLeader:
                 )
                 machine = self._groups.state_machine(group)
                 if isinstance(machine, RecordStateMachine):
+                    if machine.instants.exceeds_share_of_exports(request.instant):
+                        raise RequestLost("another export has taken a snapshot meanwhile")
                     marker.committed.extend(
                         each for each in committed.get(group, ()) if each.id in machine.parts.prepared
                     )
@@ -167,7 +169,8 @@ class BackupLeader:
         reply = BackupReply(has_room=True, has_room_for_journal=True, mode=machine.state.mode.SerializeToString())
         if isinstance(machine, RecordStateMachine):
             reply.is_kept = machine.instants.find(request.instant) is not None
-            reply.has_room = machine.instants.has_room(request.instant)
+            is_beyond_share = machine.instants.exceeds_share_of_exports(request.instant)
+            reply.has_room = machine.instants.has_room(request.instant) and not is_beyond_share
             reply.has_room_for_journal = machine.journals.has_room(request.instant)
             reply.lasting_keys = lasting_keys(machine.state)
             if (journal := machine.journals.find(request.instant)) is not None:

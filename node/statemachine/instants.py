@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ...api._internal.keys import prefix_end
+from ...api._internal.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, KeptInstant
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
@@ -63,6 +64,12 @@ class ConsistentSnapshots:
         instants = self._state.instants
         others = sum(not each.has_ended and not is_same_request(each.id, instant_id) for each in instants)
         return others < INSTANTS_MAX and len(instants) < LISTED_MAX
+
+    def exceeds_share_of_exports(self, instant_id: bytes) -> bool:
+        """Whether it is an export's, and other exports hold all snapshots that they may. Only leaders check this."""
+        kept = [each.id for each in self._state.instants if not each.has_ended]
+        others = sum(each.startswith(EXPORT_ID_PREFIX) and not is_same_request(each, instant_id) for each in kept)
+        return instant_id.startswith(EXPORT_ID_PREFIX) and others >= EXPORT_SNAPSHOTS_MAX
 
     def needs_sweep(self, log_time_ms: int, *, is_disk_full: bool) -> bool:
         """Whether a sweep at this time would have something to do."""

@@ -37,14 +37,16 @@ def is_of_standby(begun: BeginInstantResponse) -> bool:
     return any(each.is_standby for each in begun.partitions)
 
 
-def begin_whole_snapshot(client: Client, note: Callable[[str], object] = lambda _text: None) -> BeginInstantResponse:
+def begin_whole_snapshot(
+    client: Client, note: Callable[[str], object] = lambda _text: None, *, is_export: bool = False
+) -> BeginInstantResponse:
     """Take a snapshot with whole transactions. Raises Conflict (POINT_INCOMPLETE) and other RingholdError."""
-    begun = begin_snapshot(client)
+    begun = begin_snapshot(client, is_export=is_export)
     if not is_of_standby(begun):
         return begun
     LeasedSnapshot(client, begun.instant).end()  # it may have a partly applied restore point
     with renewing_pause(client):
-        return begin_between_points(client, note)
+        return begin_between_points(client, note, is_export=is_export)
 
 
 @contextmanager
@@ -68,7 +70,9 @@ def renewing_pause(client: Client) -> Iterator[None]:
             client.admin.backups.state(wants_whole_point_ms=0)
 
 
-def begin_between_points(client: Client, note: Callable[[str], object]) -> BeginInstantResponse:
+def begin_between_points(
+    client: Client, note: Callable[[str], object], *, is_export: bool = False
+) -> BeginInstantResponse:
     """Ask the standby to pause, and take a snapshot as soon as it has finished its current restore point."""
     give_up_at = time.monotonic() + WAIT_S_MAX
     while True:
@@ -78,7 +82,7 @@ def begin_between_points(client: Client, note: Callable[[str], object]) -> Begin
         if not was_promoted and not mode.point_ms:  # it is being filled, or was recovered
             raise error_for(Reason.POINT_INCOMPLETE, NOT_WHOLE)
         is_partly_applied = position is not None and position.exact_point is None
-        if not is_partly_applied and (begun := begin_at_step(client, mode.step)) is not None:
+        if not is_partly_applied and (begun := begin_at_step(client, mode.step, is_export=is_export)) is not None:
             if not was_promoted:
                 note(f"this standby has the state of {time_text(mode.point_ms)}")
             return begun
@@ -87,9 +91,9 @@ def begin_between_points(client: Client, note: Callable[[str], object]) -> Begin
         time.sleep(POLL_S)
 
 
-def begin_at_step(client: Client, step: int) -> BeginInstantResponse | None:
+def begin_at_step(client: Client, step: int, *, is_export: bool) -> BeginInstantResponse | None:
     """Take a snapshot, and return it if the mode still has this step afterwards. Otherwise the snapshot is ended."""
-    begun = begin_snapshot(client)
+    begun = begin_snapshot(client, is_export=is_export)
     is_same_step = False
     try:
         is_same_step = client.admin.backups.mode().step == step

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 
 from ..._internal.arguments import Duration, check_seconds
 from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ..._internal.wire.export_snapshots import EXPORT_ID_PREFIX
 from ...proto.ringhold.v1 import backups_pb2 as pb2
 from .._core.client_core import ClientCore
 from .run import Run
@@ -25,11 +26,22 @@ class BackupCalls:
         self._run = run
 
     def begin(
-        self, lease_s: float = LEASE_S, *, begins_journal: bool = False, timeout: Duration | None = None
+        self,
+        lease_s: float = LEASE_S,
+        *,
+        begins_journal: bool = False,
+        is_export: bool = False,
+        timeout: Duration | None = None,
     ) -> pb2.BeginInstantResponse:
-        """Takes a consistent snapshot of the whole cluster, which keeps it for `lease_s`."""
+        """Takes a consistent snapshot of the whole cluster, which keeps it for `lease_s`.
+
+        A cluster keeps four snapshots, of which at most two are those of exports. Raises Conflict (TOO_MANY_INSTANTS).
+        """
+        prefix = EXPORT_ID_PREFIX if is_export else b""
         request = pb2.BeginInstantRequest(
-            request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s), begins_journal=begins_journal
+            request_id=prefix + os.urandom(REQUEST_ID_BYTES - len(prefix)),
+            lease_ms=lease_ms(lease_s),
+            begins_journal=begins_journal,
         )
         response: pb2.BeginInstantResponse = self._run(self._core.point(request, timeout))
         return response
