@@ -11,12 +11,12 @@ Nothing is printed, and no signal handler is installed. Messages call the option
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from .errors import BulkError, ExportInterrupted, ExportStopped, ImportStopped, InvalidOptions
+from .errors import BulkError, ExportInterrupted, ExportStopped, ImportCounts, ImportStopped, InvalidOptions
 from .formats import Format, Quotes
 
 if TYPE_CHECKING:
     from .exporting import ExportCounts, export_file
-    from .importing import ImportCounts, ImportEvents, ImportStop, import_file
+    from .importing import ImportEvents, ImportStop, import_file
     from .layout import FileLayout
     from .rows import BadRow
 

@@ -13,23 +13,28 @@ from .errors import BulkError, InvalidOptions
 
 CHECKPOINT_BYTES_MAX = 1 * MIB
 
+RULES = {"the release": "2"}
+"""Part of every task. Raise it when rows are read or written differently, so that no file is done half each way."""
+
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**63 - 1)]
 SegmentNumber = Annotated[int, msgspec.Meta(ge=0, le=PARTITIONS_MAX)]
 
 
 class ImportPosition(msgspec.Struct, frozen=True):
-    """The progress of an import: each row up to `line` is one of the `stored` records or one of the `bad_lines`."""
+    """The progress of an import: each row up to `line` is `stored`, `expired`, or one of the `bad_lines`."""
 
     line: Count = 0
     stored: Count = 0
     bad_lines: Count = 0
+    expired: Count = 0
 
 
 class ExportPosition(msgspec.Struct):
     """The progress of an export: the first `size` bytes of the partial file have `records` records.
 
     They come from the segments (partitions) before `next_segment`, of `segments` in all. A segment in `last_keys` is
-    included only up to that key; not at all if it is empty. A consistent export reads the snapshot `instant`.
+    included only up to that key; not at all if it is empty. A consistent export reads the snapshot `instant`,
+    which was taken at `instant_ms` by the clock of the exporting machine.
     """
 
     segments: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)]
@@ -38,6 +43,11 @@ class ExportPosition(msgspec.Struct):
     records: Count = 0
     size: Count = 0
     instant: bytes = b""
+    instant_ms: Count = 0
+
+    @property
+    def is_complete(self) -> bool:
+        return self.next_segment == self.segments and not self.last_keys
 
 
 Position = TypeVar("Position", ImportPosition, ExportPosition)

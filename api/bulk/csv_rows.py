@@ -4,30 +4,21 @@ import csv
 import re
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from itertools import chain, tee
 
-from .delimiters import (
-    DELIMITERS,
-    TAB,
-    Split,
-    choose_for_columns,
-    choose_for_header,
-    header_among_titles,
-    warn_of_cut_names,
-    warn_of_title,
-)
+from .delimiters import COMMA, DELIMITERS, TAB, Split, choose_split
 from .formats import Quotes
-from .headers import TableColumns, find_header, header_width_min, missing_names, name_count
+from .headers import TableColumns, check_is_header, find_header, header_at, header_width_min, needs_evidence
 from .layout import FileLayout
 from .rows import BadRow, ImportWarnings, Row, RowError, counted
 from .text_lines import LINE_CHARACTERS_MAX, TextLines, too_long_text
 
 SAMPLE_LINES_MAX = 200
-"""The lines that are not blank, from the start of a file, by which its delimiter is judged."""
+"""The lines that are not blank, from the start of a file, that show its delimiter and its header."""
 DELIMITER_PREFIX = "sep="  # spreadsheets write and read a first line like `sep=;`
 
 QUOTES_ARE_TEXT = "if quotes are part of the text, add --quotes none"
+QUOTES_ARE_UNKNOWN = f"{QUOTES_ARE_TEXT}, otherwise --quotes double"
 UNDECODED = re.compile("[\udc80-\udcff]")
 BACKSLASH_ESCAPE = re.compile(r'\\(["\\])')
 
@@ -75,90 +66,60 @@ class CsvTable:
         self._layout = layout
         self._warnings = warnings
         self._is_tsv = file_name.lower().endswith(".tsv")
-        self._delimiter = DELIMITERS[0]
+        self._delimiter = COMMA
         self._rows_without_header = ""  # the first lines of such a file, which show whether its cells are padded
 
     def rows(self) -> Iterator[Row | BadRow]:
         """The rows of the table. Raises RowError if the required fields are missing or the delimiter is ambiguous."""
         # The limit is global, and the application may need a higher one. CsvLines enforces ours.
         csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
-        header = self._start_without_header() if self._layout.columns else self._start_with_header()
+        lines = iter(self._text)
+        sample = take_sample(lines)
+        named = remove_delimiter_line(sample)
+        if self._layout.header_line:  # a title need not be valid CSV, and may be longer than the sample
+            lines = without_titles(chain(sample, lines), self._layout.header_line)
+            sample = take_sample(lines)
+        if given := self._layout.delimiter or named:
+            split = self._split(sample, given)
+        else:
+            split = choose_split([self._split(sample, each) for each in DELIMITERS], self._layout, is_tsv=self._is_tsv)
+        self._delimiter = split.delimiter
+        line, header = self._read_header(chain(sample, lines), self._warnings)
+        if self._layout.columns:
+            self._rows_without_header = "".join(sample)
         if UNDECODED.search("".join(header)):
             raise RowError(f"the header is {self._text.decoding_problem}")
-        if header:
-            yield from self._rows_below(TableColumns(header=header, layout=self._layout, warnings=self._warnings))
+        if not header:
+            return
+        columns = TableColumns(header=header, layout=self._layout, warnings=self._warnings)
+        if self._layout.quotes is None and (problem := self._joining_problem(len(header))):
+            raise RowError(f"the header is line {line}, and {problem}")
+        if needs_evidence(header, self._layout):
+            check_is_header(line, header, [cells for cells in split.rows if len(cells) >= columns.width], self._layout)
+        yield from self._rows_below(columns)
 
-    def _start_with_header(self) -> list[str]:
-        """Choose the delimiter, and read the lines up to the header. Returns its names."""
-        lines = iter(self._text)
-        # Of delimiters that give the header the same names, as with a single column, the first one is taken.
-        delimiters = self._layout.delimiter or (TAB + DELIMITERS if self._is_tsv else DELIMITERS)
-        if self._layout.delimiter:
-            return self._read_header(lines, delimiters, self._warnings)
-        if not self._layout.required_columns:  # these would show the delimiter
-            sample = take_sample(lines)
-            delimiters = self._better_delimiter(sample, delimiters) or delimiters
-            lines = chain(sample, lines)
-        names = self._read_header(lines, delimiters, self._warnings)
-        if '"' not in "".join(self._lines.row):  # quotes say where a name ends
-            warn_of_cut_names(names, self._delimiter, self._warnings, is_tsv=self._is_tsv)
-        return names
-
-    def _better_delimiter(self, sample: list[str], delimiters: str) -> str | None:
-        """The delimiter that the rows show, if it is not the one that gives the header the most names."""
-        widest = self._split_with_header(sample, delimiters)
-        if widest is None or any(map(named_delimiter, sample[: widest.header_line])):
-            return None
-        titles = widest.header_line - 1
-        if titles and (above := header_among_titles(widest, self._splits_after(0, sample))):
-            return above.delimiter
-        chosen = choose_for_header(widest, self._splits_after(titles, sample), self._warnings, is_tsv=self._is_tsv)
-        if chosen.width == 1 or chosen.is_spaced:  # as in `Report` and `Towns, 2024`
-            warn_of_title(chosen, self._splits_after(chosen.header_line, sample), self._warnings)
-        return None if chosen is widest else chosen.delimiter
-
-    def _splits_after(self, skipped: int, sample: list[str]) -> list[Split]:
-        """How each delimiter splits the sample without its first lines. The other lines keep their numbers."""
-        table = ["\n"] * skipped + sample[skipped:]
-        return [split for each in DELIMITERS if (split := self._split_with_header(table, each))]
-
-    def _start_without_header(self) -> list[str]:
-        """Choose the delimiter, and skip a line that names it. Returns the given names of the columns."""
-        lines, columns = iter(self._text), list(self._layout.columns)
-        sample = take_sample(lines)
-        named = named_delimiter(sample[0]) if sample else None
-        if named is not None:
-            sample[0] = "\n"  # the other lines keep their numbers
-        if given := self._layout.delimiter or named:
-            self._delimiter = given
-        else:
-            splits = []
-            for delimiter in DELIMITERS:
-                self._lines = CsvLines(iter(sample))
-                splits.append(Split(delimiter, 0, "", columns, self._remaining_cells(delimiter)))
-            self._delimiter = choose_for_columns(splits, self._warnings, is_tsv=self._is_tsv).delimiter
-        self._rows_without_header = "".join(sample)
-        self._lines = CsvLines(chain(sample, lines))
-        return columns
-
-    def _read_header(self, lines: Iterator[str], delimiters: str, warnings: ImportWarnings) -> list[str]:
-        """Start to read `lines`, up to the header, which has one of the `delimiters`. Returns its names."""
-        required, width_min = self._layout.required_columns, 0
-        if not required:  # the first rows then tell a header from a title
-            ahead, lines = tee(lines)
+    def _read_header(self, lines: Iterator[str], warnings: ImportWarnings) -> tuple[int, list[str]]:
+        """Start to read `lines`, up to the header. Returns its line and its names, or 0 and the given columns."""
+        layout, width_min = self._layout, 0
+        if not (layout.required_columns or layout.columns or layout.header_line):
+            ahead, lines = tee(lines)  # the first rows tell a header from a title
             self._lines = CsvLines(ahead)
-            width_min = header_width_min(self._leading_rows(delimiters))
+            width_min = header_width_min(self._leading_rows())
         self._lines = CsvLines(lines)
-        return find_header(self._leading_rows(delimiters), required, warnings, width_min)
+        if layout.columns:
+            return 0, list(layout.columns)
+        if layout.header_line:
+            return header_at(self._leading_rows(), layout.header_line)
+        return find_header(self._leading_rows(), layout.required_columns, warnings, width_min)
 
-    def _split_with_header(self, sample: Sequence[str], delimiters: str) -> Split | None:
-        """How the sample is read with one of the `delimiters`. None if it has no valid header then."""
+    def _split(self, sample: Sequence[str], delimiter: str) -> Split:
+        """How the sample is read with this delimiter."""
+        self._delimiter = delimiter
         try:
-            names = self._read_header(iter(sample), delimiters, ImportWarnings(lambda _text: None))
-        except RowError:
-            return None
-        line, text = self._lines.first_line, "".join(self._lines.row)
-        return Split(self._delimiter, line, text, names, self._remaining_cells(self._delimiter)) if names else None
+            line, names = self._read_header(iter(sample), ImportWarnings(lambda _text: None))
+        except RowError:  # it is raised again if this delimiter is chosen
+            return Split(delimiter, 0, [], [])
+        return Split(delimiter, line, names, self._remaining_cells(delimiter))
 
     def _remaining_cells(self, delimiter: str) -> list[list[str]]:
         """The cells of each remaining row of a sample that is not blank. A row that is not valid CSV has none."""
@@ -194,8 +155,8 @@ class CsvTable:
             if not any(map(str.strip, cells)):
                 continue
             problem = "" if len(cells) == width else self._width_problem(cells, columns)
-            if not (problem or are_quotes_known) and (len(lines.row) > 1 or delimiter == "\t"):
-                problem = self._check_quotes(cells)
+            if not (problem or are_quotes_known) and (len(lines.row) > 1 or delimiter == TAB):
+                problem = self._joining_problem(len(cells)) or self._removed_quotes_problem(cells)
             if problem:
                 yield BadRow(lines.first_line, problem)
             elif not columns.is_header(lines.first_line, cells):
@@ -230,40 +191,25 @@ class CsvTable:
 
         return translate_line
 
-    def _leading_rows(self, allowed: str) -> Iterator[tuple[int, list[str]]]:
-        """The rows that may be the header. Each is split at the delimiter that gives the required and most names."""
-        lines, delimiters, required = self._lines, allowed, self._layout.required_columns
-        is_first = True
+    def _leading_rows(self) -> Iterator[tuple[int, list[str]]]:
+        """The rows that may be the header, up to one that is not valid CSV. Raises RowError if that is the first."""
+        lines, is_first = self._lines, True
+        reader = self._reader(self._delimiter, skips_spaces=True)
         while True:
             lines.start_row()
             try:
-                text = next(lines, None)
+                cells = next(reader, None)
             except RowTooLong as error:
                 raise RowError(f"the header is {too_long_text()}") from error
-            if text is None:
+            except csv.Error as error:
+                if is_first:
+                    raise RowError(f"the header is not valid CSV; {QUOTES_ARE_TEXT}") from error
                 return
-            if (named := named_delimiter(text)) is not None:
-                delimiters = self._layout.delimiter or named or allowed
-                continue
-            if not text.strip().strip(delimiters):
-                continue
-            found = {delimiter: names for delimiter in delimiters if (names := self._names(delimiter))}
-            if not found and not is_first:
+            if cells is None:
                 return
-            if not found:
-                raise RowError(f"the header is not valid CSV; {QUOTES_ARE_TEXT}")
-            self._delimiter = max(
-                found, key=lambda each: (not missing_names(found[each], required), name_count(found[each]))
-            )
-            is_first = False
-            yield lines.first_line, self._names(self._delimiter)
-
-    def _names(self, delimiter: str) -> list[str]:
-        """Read the current row again. Returns no names if it is not valid with this delimiter."""
-        self._lines.unread()
-        with suppress(csv.Error):
-            return [name.strip() for name in next(self._reader(delimiter, skips_spaces=True))]
-        return []
+            if "".join(cells).strip().strip(DELIMITERS):
+                is_first = False
+                yield lines.first_line, [name.strip() for name in cells]
 
     def _width_problem(self, cells: Sequence[str], columns: TableColumns) -> str:
         """Why a row has the wrong width, or "". Empty cells may be missing or extra after the last named column."""
@@ -273,22 +219,28 @@ class CsvTable:
         expected = columns.width if len(cells) < columns.width else len(columns.names)
         return f"{counted(len(cells), 'cell')}, but {source} has {expected}{self._backslash_advice()}"
 
-    def _check_quotes(self, cells: Sequence[str]) -> str:
-        """Warn if the quotes of a valid row may be text. Returns a problem if they likely are.
+    def _joining_problem(self, width: int) -> str:
+        """Why the current row may be several that stray quotes have joined, or "".
 
-        Many writers of tab-separated files know no quotes, and a cell hardly has as many tabs as a row in each line.
+        The quotes would be in its first and its last line, and each of these would be a row without them.
         """
-        row, line = self._lines.row, self._lines.first_line
-        if len(row) > 1 and self._are_rows(row, len(cells)):
-            joined = f"quotes join it with the lines up to {line + len(row) - 1}, which look like rows"
-            if self._delimiter == "\t":
-                return f"{joined}; {QUOTES_ARE_TEXT}, otherwise --quotes double"
-            self._warnings.add("joined", f"line {line}: {joined}; {QUOTES_ARE_TEXT}")
-        elif self._delimiter == "\t" and len(row) == 1 and '"' in row[0]:
-            written = set(row[0].rstrip("\r\n").split("\t"))
-            if any(f'"{cell}"' in written for cell in cells if cell):
-                self._warnings.add("quotes", f"line {line}: the quotes around a cell are removed; {QUOTES_ARE_TEXT}")
-        return ""
+        row, sign = self._lines.row, re.escape(self._delimiter)
+        if len(row) < 2:
+            return ""
+        quoted_cell = re.compile(rf'(?:^|(?<={sign})) *+"(?:[^"]|"")*+"(?={sign}|[\r\n]*$)')
+        if any(quoted_cell.sub("", text).count(self._delimiter) != width - 1 for text in (row[0], row[-1])):
+            return ""
+        last_line = self._lines.first_line + len(row) - 1
+        return f"quotes join it with the lines up to {last_line}, which look like rows; {QUOTES_ARE_UNKNOWN}"
+
+    def _removed_quotes_problem(self, cells: Sequence[str]) -> str:
+        """Why the quotes around a cell may be text, or "". Many writers of tab-separated files know no quotes."""
+        row = self._lines.row
+        if self._delimiter != TAB or len(row) > 1 or '"' not in row[0]:
+            return ""
+        written = set(row[0].rstrip("\r\n").split(TAB))
+        is_quoted = any(f'"{cell}"' in written for cell in cells if cell)
+        return f"a cell has quotes that it does not need between tabs; {QUOTES_ARE_UNKNOWN}" if is_quoted else ""
 
     def _syntax_problem(self, error: csv.Error, width: int) -> str:
         """Describe the error. Lines that an unclosed quote has swallowed are pushed back if they are separate rows.
@@ -312,11 +264,18 @@ class CsvTable:
         return '; if \\" stands for a quote, as Spark writes it, add --quotes backslash' if is_escaped else ""
 
 
-def named_delimiter(line: str) -> str | None:
-    """The delimiter in a line like `sep=;`, or "" if it names no usable one. None for any other line."""
-    if not line.lower().startswith(DELIMITER_PREFIX):
-        return None
-    return line.strip()[len(DELIMITER_PREFIX) :].replace('"', "")[:1]  # a quote can't be a delimiter
+def remove_delimiter_line(sample: list[str]) -> str:
+    """Blanks a first line like `sep=;`, so that the others keep their numbers. Returns its delimiter, or ""."""
+    at, text = next(((at, text) for at, text in enumerate(sample) if text.strip()), (0, ""))
+    if not text.lower().startswith(DELIMITER_PREFIX):
+        return ""
+    sample[at] = "\n"
+    return text[len(DELIMITER_PREFIX) :].strip(' "\r\n')[:1]  # a quote can't be a delimiter
+
+
+def without_titles(lines: Iterator[str], header_line: int) -> Iterator[str]:
+    """The lines, with blank ones in place of those above the header."""
+    return (text if number >= header_line else "\n" for number, text in enumerate(lines, 1))
 
 
 def take_sample(lines: Iterator[str]) -> list[str]:

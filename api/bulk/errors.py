@@ -1,6 +1,7 @@
-"""Why an import or an export has failed."""
+"""Why an import or an export has failed, and what became of the rows."""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ..errors import RingholdError
 
@@ -13,14 +14,27 @@ class InvalidOptions(BulkError, ValueError):
     """The options don't fit each other, the file or its checkpoint. Nothing was stored or exported."""
 
 
-class ImportStopped(BulkError):
-    """An import has ended early: by the client's `error`, on request, or because of the content of the file.
+class ImportCounts(NamedTuple):
+    """What became of the rows of a file. Of the `stored` rows, `replaced` were overwritten by a later row.
 
-    This call has `stored` records. Of the lines that it has read, those in `not_stored` were not stored, and those in
-    `unknown` may be. It is safe to repeat the import. `is_for_duplicates`: it has reached its limit of bad lines, and
-    a unique index has refused each of them.
+    `expired` rows of an export were left out. There are `bad_lines` only in the counts of an `ImportStopped`.
     """
 
+    stored: int
+    replaced: int
+    bad_lines: int
+    expired: int = 0
+
+
+class ImportStopped(BulkError):
+    """An import has not stored every row: by the client's `error`, on request, or because of the content of the file.
+
+    This call has `stored` records. Of the lines that it has read, those in `not_stored` were not stored, and those in
+    `unknown` may be. It is safe to repeat the import. If it has read the whole file, it has the `counts` of that.
+    `is_for_duplicates`: its only problem is that a unique index has refused rows.
+    """
+
+    counts: ImportCounts | None = None
     error: RingholdError | None = None
     is_requested = False
     is_for_duplicates = False

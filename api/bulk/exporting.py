@@ -3,23 +3,23 @@
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Generator, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable
 from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
 from .._internal.arguments import Text, to_bytes
 from .._internal.host import system
-from .._internal.host.durability import sync_directory_if_supported
+from .._internal.host.durability import FILE_MODE, sync_directory_if_supported
 from .._internal.keys import prefix_end
-from ..client import Client, Record
+from ..client import Client
 from ..errors import Reason, RingholdError
 from ..limits import MIB
-from .checkpoints import CheckpointFile, ExportPosition, cannot_resume
+from .checkpoints import RULES, CheckpointFile, ExportPosition, cannot_resume
 from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions
 from .export_pages import live_pages, snapshot_pages
 from .formats import EXPORT_FORMATS, PARTIAL_SUFFIX, STANDARD_STREAM, Format, format_of
-from .record_fields import CSV_HEADER, csv_lines, json_lines, json_lines_for_terminal
+from .record_fields import CSV_HEADER, ExportPage, csv_lines, json_lines, json_lines_for_terminal
 
 CHECKPOINT_SUFFIX = ".export-state"
 
@@ -52,17 +52,18 @@ def export_file(
     *,
     form: Format | None = None,
     resume: bool = False,
-    consistent: bool = False,
+    consistent: bool = True,
     on_progress: Callable[[ExportCounts], object] = lambda _counts: None,
     on_note: Callable[[str], object] = lambda _text: None,
     **keys: Unpack[ExportedKeys],
 ) -> ExportCounts:
     """Write all records, or those with a `prefix` or from `start` up to `end`, so that `import_file` restores them.
 
-    The records are in no particular order. They come from one snapshot only if the export is `consistent`, which needs
-    the backup permission. `file` is a path, whose suffix says the format, or a binary stream, which gets JSON Lines;
-    `form` overrides both. A regular file is replaced only when the export is complete, and `resume` continues an
-    unfinished one. `on_note` is told where it continues, and `on_progress` is called for each page.
+    The records come from one snapshot, in no particular order. With `consistent=False` they are read as they change,
+    which needs only the permission to read them. `file` is a path, whose suffix says the format, or a binary stream,
+    which gets JSON Lines; `form` overrides both. A regular file gets the mode 0600 and is replaced only when the export
+    is complete, and `resume` continues an unfinished one. `on_note` is told where it continues, and `on_progress` is
+    called for each page.
 
     Raises InvalidOptions, OSError, and BulkError if another export writes the file. While a regular file is written, an
     error of the client becomes ExportStopped, and Ctrl-C ExportInterrupted. At other times they are raised as they are,
@@ -80,7 +81,7 @@ def export_file(
     def counts() -> ExportCounts:
         return ExportCounts(position.records, position.next_segment - len(position.last_keys), position.segments)
 
-    def pages() -> Generator[list[Record], None, None]:
+    def pages() -> Generator[ExportPage, None, None]:
         on_progress(counts())
         read = snapshot_pages if consistent else live_pages
         with closing(read(client, start, end, position)) as scanned:
@@ -95,15 +96,17 @@ def export_file(
             stream.flush()
         return counts()
     path = Path(name).resolve()
-    task = {"the cluster": topology.cluster_id, "the format": form, "the selection": repr((start, end))}
+    task = RULES | {"the cluster": topology.cluster_id, "the format": form, "the selection": repr((start, end))}
     checkpoint = CheckpointFile(path=path.with_name(path.name + CHECKPOINT_SUFFIX), task=task, kind=ExportPosition)
     with closing(ExportFile(path=path, encoding=encoding_of(form, name), checkpoint=checkpoint)) as target:
         if resume:
             saved = checkpoint.load()
             if saved and bool(saved.instant) != consistent:
-                raise cannot_resume("--consistent is not the same as before")
+                raise cannot_resume(f"it was begun {'without' if saved.instant else 'with'} --no-consistent")
             on_note(f"resuming after {saved.records} records" if saved else "nothing to resume")
             position = saved or position
+        else:
+            end_abandoned_snapshot(client, checkpoint.path)
         try:
             with closing(pages()) as scanned:
                 target.write(scanned, position)
@@ -113,6 +116,15 @@ def export_file(
         except KeyboardInterrupt as error:
             raise ExportInterrupted(f"interrupted; {target.advice()}") from error
     return counts()
+
+
+def end_abandoned_snapshot(client: Client, checkpoint: Path) -> None:
+    """End the snapshot of an export that this one replaces. Until its lease ended, it would keep other exports out."""
+    from ..backup.snapshots import LeasedSnapshot
+
+    with suppress(BulkError):  # a damaged checkpoint names no snapshot
+        if (saved := CheckpointFile(path=checkpoint, task={}, kind=ExportPosition).load()) and saved.instant:
+            LeasedSnapshot(client, saved.instant).end()
 
 
 def selected_range(keys: ExportedKeys) -> tuple[bytes, bytes | None]:
@@ -136,14 +148,14 @@ class ExportEncoding(NamedTuple):
     """How an export is written: a `header`, then encoded pages. `convert`, if any, turns that into the final file."""
 
     header: bytes
-    encode: Callable[[Sequence[Record]], bytes]
+    encode: Callable[[ExportPage], bytes]
     convert: Callable[[BinaryIO, BinaryIO], None] | None = None
 
 
 def encoding_of(form: Format, file: str) -> ExportEncoding:
     match form:
         case Format.CSV if file.lower().endswith(".tsv"):
-            return ExportEncoding(CSV_HEADER.replace(b",", b"\t"), lambda records: csv_lines(records, "\t"))
+            return ExportEncoding(CSV_HEADER.replace(b",", b"\t"), lambda page: csv_lines(page, "\t"))
         case Format.CSV:
             return ExportEncoding(CSV_HEADER, csv_lines)
         case Format.PARQUET:
@@ -155,7 +167,7 @@ def encoding_of(form: Format, file: str) -> ExportEncoding:
             return ExportEncoding(b"", json_lines)
 
 
-def write_stream(pages: Iterable[list[Record]], encoding: ExportEncoding, stream: BinaryIO) -> None:
+def write_stream(pages: Iterable[ExportPage], encoding: ExportEncoding, stream: BinaryIO) -> None:
     """Write an export that can't be resumed. Raises OSError, and the errors of `pages`."""
     if encoding.convert is not None:
         # A conversion that is interrupted still writes the end of a valid file, so the stream gets only a copy.
@@ -187,8 +199,7 @@ class ExportFile:
         self._checkpoint = checkpoint
         self._is_finished = False
         self._partial_path = path.with_name(path.name + PARTIAL_SUFFIX)
-        mode = path.stat().st_mode & 0o777 if path.exists() else 0o666
-        self._open = lambda name, flags: os.open(name, flags | system.NO_FOLLOW, mode | 0o600)
+        self._open = lambda name, flags: os.open(name, flags | system.NO_FOLLOW, FILE_MODE)
         # The locked descriptor must not have created the file: see `open_for_locking`.
         open(self._partial_path, "ab", opener=self._open).close()
         self._file = open(self._partial_path, "a+b", opener=self._open)  # noqa: SIM115 (see `close`)
@@ -205,7 +216,7 @@ class ExportFile:
             self._partial_path.unlink(missing_ok=True)
         self._file.close()
 
-    def write(self, pages: Iterable[list[Record]], position: ExportPosition) -> None:
+    def write(self, pages: Iterable[ExportPage], position: ExportPosition) -> None:
         """Continue at `position`, which `pages` advance, and finish. Raises BulkError if the file is too short."""
         if os.fstat(self._file.fileno()).st_size < position.size:
             raise cannot_resume(f"{self._partial_path} was removed or shortened")
@@ -214,6 +225,8 @@ class ExportFile:
         else:
             self._checkpoint.remove()
             self._file.truncate(0)
+            with suppress(PermissionError):  # FAT and some network shares have no modes
+                self._partial_path.chmod(FILE_MODE)  # it may be left over from another export
             position.size = self._file.write(self._encoding.header)
         save_at = 0
         for page in pages:
@@ -237,6 +250,7 @@ class ExportFile:
         complete = self._partial_path
         if self._encoding.convert is not None:
             complete = complete.with_name(complete.name + ".new")
+            complete.unlink(missing_ok=True)
             self._file.seek(0)
             try:
                 with open(complete, "wb", opener=self._open) as converted:

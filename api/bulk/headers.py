@@ -16,29 +16,40 @@ HEADER_ROWS_MAX = 20
 
 NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][-0-9.,/: TZ]*")
 
+MISSING_VALUES = ("", "-", "?", "na", "n/a", "#n/a", "nan", "null", "none", "nil", "\\n", "unknown", "missing")
+"""What a column of numbers has in place of one, in lower case."""
+
 ROW_ENCODER = json.JSONEncoder(ensure_ascii=False, check_circular=False)
 
 
 def find_header(
     rows: Iterable[tuple[int, list[str]]], required: Sequence[Spellings], warnings: ImportWarnings, width_min: int = 0
-) -> list[str]:
-    """The cells of the header; none if there are no rows. Takes no row after it.
+) -> tuple[int, list[str]]:
+    """The line and the cells of the header; no cells if there are no rows. Takes no row after it.
 
     It is the first row with the required names that has more names than each row above it, which is then a title. If
     there is none, the row that looks most like a header is returned, for the error of `check_required`.
     A row that is narrower than `width_min` is a title too.
     """
-    wider: list[list[str]] = []  # the rows rejected so far
+    wider: list[tuple[int, list[str]]] = []  # the rows rejected so far
     for line, cells in islice(rows, HEADER_ROWS_MAX):
-        if wider and name_count(cells) <= name_count(wider[-1]) and not width_min:
+        if wider and name_count(cells) <= name_count(wider[-1][1]) and not width_min:
             continue
-        if width_of(cells) >= width_min and not missing_names([*cells, *column_names(cells)], required):
+        if width_of(cells) >= width_min and has_required(cells, required):
             if wider:
                 warnings.add("title", f"the header is line {line}; the lines above it are skipped")
-            return cells
-        wider.append(cells)
+            return line, cells
+        wider.append((line, cells))
     # The first with at least half as many names as the last.
-    return next((cells for cells in wider if 2 * name_count(cells) >= name_count(wider[-1])), [])
+    return next((row for row in wider if 2 * name_count(row[1]) >= name_count(wider[-1][1])), (0, []))
+
+
+def header_at(rows: Iterable[tuple[int, list[str]]], wanted: int) -> tuple[int, list[str]]:
+    """The header in the `wanted` line. Takes no row after it. Raises RowError if no row begins there."""
+    line, cells = next((row for row in rows if row[0] >= wanted), (0, []))
+    if line != wanted:
+        raise RowError(f"--header-line is {wanted}, but that line has no names")
+    return line, cells
 
 
 def header_width_min(rows: Iterable[tuple[int, list[str]]]) -> int:
@@ -47,13 +58,29 @@ def header_width_min(rows: Iterable[tuple[int, list[str]]]) -> int:
     return (median_high(widths) + 1) // 2 if widths else 0
 
 
-def warn_unless_header(header: Sequence[str], warnings: ImportWarnings) -> None:
-    """Say what was taken as the header. If no option names a column, nothing else shows that a file has none."""
-    if values := list(filter(NUMBER_OR_DATE.fullmatch, header)):
-        problem = f"the header has {quoted_names(values[:1])} as a name"
-        warnings.add("no header", f"{problem}; if it is a row, it is not imported: name the columns with --columns")
-    else:
-        warnings.note(f"the header is taken to be {quoted_names(header)}; if that is a row, add --columns")
+def needs_evidence(header: Sequence[str], layout: FileLayout) -> bool:
+    """Whether no option shows that the header is one. It may then be the first row of a file that has none."""
+    if layout.columns or layout.header_line:
+        return False
+    return not layout.required_columns or are_column_numbers(layout.keys, len(header))
+
+
+def check_is_header(line: int, header: Sequence[str], rows: Sequence[Sequence[str]], layout: FileLayout) -> None:
+    """Raises RowError unless the `rows` below show that the header is not one of them.
+
+    They do if none of its names is a number or a date, and one is a word above a column that has nothing else.
+    """
+    missing = {*MISSING_VALUES, *map(str.lower, layout.nulls)}
+    words = [at for at, name in enumerate(header) if any(map(str.isalpha, name)) and name.lower() not in missing]
+    if not any(map(NUMBER_OR_DATE.fullmatch, header)):
+        for at in words:
+            cells = [row[at].strip() for row in rows if at < len(row) and row[at].strip().lower() not in missing]
+            if cells and all(map(NUMBER_OR_DATE.fullmatch, cells)):
+                return
+    raise RowError(
+        f"line {line} may be the header or a row ({quoted_names(header)}): add --header-line with the number of the "
+        "header's line, or --columns with the names if the file has none"
+    )
 
 
 def are_column_numbers(keys: Sequence[str], width: int) -> bool:
@@ -71,6 +98,10 @@ def name_count(cells: Sequence[str]) -> int:
 
 def missing_names(names: Sequence[str], required: Sequence[Spellings]) -> list[str]:
     return [spellings[0] for spellings in required if not any(each in names for each in spellings)]
+
+
+def has_required(header: Sequence[str], required: Sequence[Spellings]) -> bool:
+    return not required or not missing_names([*header, *column_names(header)], required)
 
 
 def check_required(header: Sequence[str], required: Sequence[Spellings]) -> None:
@@ -116,8 +147,6 @@ class TableColumns:
         """Check the header, which may be the layout's `columns`. Raises RowError like `check_required`."""
         required = layout.required_columns
         check_required(header, required)
-        if not layout.columns and (not required or are_column_numbers(layout.keys, len(header))):
-            warn_unless_header(header, warnings)
         self.width = width_of(header)
         self._header = list(header[: self.width])
         self._warnings = warnings

@@ -12,9 +12,9 @@ from typing import BinaryIO, NamedTuple
 
 from ..client import Client
 from ..errors import RingholdError
-from .checkpoints import CheckpointFile, ImportPosition
+from .checkpoints import RULES, CheckpointFile, ImportPosition
 from .csv_rows import CsvTable
-from .errors import ImportStopped, InvalidOptions
+from .errors import ImportCounts, ImportStopped, InvalidOptions
 from .formats import STANDARD_STREAM, Format
 from .json_rows import json_rows
 from .layout import FileLayout
@@ -39,19 +39,12 @@ from .text_lines import TextLines
 CHECKPOINT_SUFFIX = ".import-state"
 
 
-class ImportCounts(NamedTuple):
-    """The result of `import_file`. Of the `stored` rows, `replaced` were overwritten by a later row."""
-
-    stored: int
-    replaced: int
-    bad_lines: int
-
-
 class ImportEvents(NamedTuple):
     """The functions that an import calls, in the thread of its caller.
 
     `progress` gets the last line read, every few thousand rows. `bad_line` gets the first `bad_lines_max` skipped rows.
-    `warning` gets possible mistakes in the file, and `note` inferred column types and what becomes of the checkpoint.
+    `warning` gets oddities of rows that are stored all the same, and `note` inferred column types and what becomes of
+    the checkpoint.
     """
 
     progress: Callable[[int], object] = lambda _line: None
@@ -70,7 +63,6 @@ class BadLines:
     allowed: int
     show: Callable[[BadRow], object]
     lines: list[int] = field(default_factory=list)
-    rejected_keys: list[bytes] = field(default_factory=list)
     fields: tuple[str, ...] = ()
     fatal: str = ""
     duplicates: int = 0
@@ -80,8 +72,6 @@ class BadLines:
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
         self.duplicates += row.is_duplicate
-        if row.key is not None:
-            self.rejected_keys.append(row.key)
         self.fields = self.fields or row.fields
         if len(self.lines) <= self.allowed:
             self.show(row)
@@ -154,17 +144,21 @@ def import_file(
     *,
     resume: bool = False,
     bad_lines_max: int = 20,
+    allow_repeated_keys: bool = False,
     events: ImportEvents | None = None,
     stop: ImportStop | None = None,
 ) -> ImportCounts:
     """Store the records of an export or, with `layout.keys` or `number_rows`, the rows of any table.
 
-    `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. Invalid rows are skipped
-    and counted, and `bad_lines_max` of them end the import. A checkpoint is kept next to a regular file, and `resume`
-    continues there. The last row of a key wins. The counts are those of the whole file.
+    `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. A checkpoint is kept next
+    to a regular file, and `resume` continues there. The counts are those of the whole file.
 
-    Raises ImportStopped if it ends early. Before anything is stored it may raise InvalidOptions, another BulkError if
-    the checkpoint can't be read, OSError if the file can't be opened, and RingholdError if no node responds.
+    It returns only if every row is stored or has expired, and otherwise raises ImportStopped: after `bad_lines_max`
+    invalid rows, or at the end if there were fewer, or if rows have the same key. With `allow_repeated_keys`, the last
+    row of a key wins.
+
+    Before anything is stored it may raise InvalidOptions, another BulkError if the checkpoint can't be read, OSError if
+    the file can't be opened, and RingholdError if no node responds.
     """
     if bad_lines_max < 1:
         raise InvalidOptions("--bad-lines-max is at least 1")
@@ -176,7 +170,7 @@ def import_file(
             layout = (layout or FileLayout()).checked(STANDARD_STREAM)
         events = events or ImportEvents()
         run = ImportRun(client=client, source=file, layout=layout, bad_lines_max=bad_lines_max, events=events)
-        return run.run(stop or ImportStop(), resume=resume)
+        return run.run(stop or ImportStop(), resume=resume, allow_repeated_keys=allow_repeated_keys)
 
 
 def regular_path_of(source: BinaryIO) -> str | None:
@@ -205,15 +199,15 @@ class ImportRun:
         self._checkpoint: CheckpointFile[ImportPosition] | None = None
         if file := regular_path_of(source):
             status = os.fstat(source.fileno())
-            task = {
+            task = RULES | {
                 "the cluster": topology.cluster_id,
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
-                "the release or one of the options": layout.checkpoint_text,
+                "one of the options": repr(layout),
             }
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
 
-    def run(self, stop: ImportStop, *, resume: bool) -> ImportCounts:
+    def run(self, stop: ImportStop, *, resume: bool, allow_repeated_keys: bool) -> ImportCounts:
         if resume:
             if self._checkpoint is None:
                 raise InvalidOptions("--resume needs a regular file")
@@ -223,11 +217,44 @@ class ImportRun:
         if not self._start.line:
             self._change_checkpoint(CheckpointFile.remove)
         warnings = ImportWarnings(self._events.warning, self._events.note)
-        with closing(RepeatedKeys(warnings)) as keys:
+        with closing(RepeatedKeys()) as keys:
+            # A resumed import reads the file from its start, so it sees all keys.
             with closing(records_of(self._source, self._layout, warnings)) as records:
-                end = self._load(keys.observe(records), stop)
+                end = self._load(records if self._layout.number_rows else keys.observe(records), stop)
             self._change_checkpoint(CheckpointFile.remove)
-            return ImportCounts(end.stored, min(end.stored, keys.report(self._bad.rejected_keys)), end.bad_lines)
+            replaced, problem = self._count_repeats(keys)
+        counts = ImportCounts(end.stored, min(end.stored, replaced), end.bad_lines, end.expired)
+        problems = [problem] if problem and not allow_repeated_keys else []
+        if end.bad_lines or problems:
+            raise self._incomplete(counts, problems)
+        return counts
+
+    def _count_repeats(self, keys: RepeatedKeys) -> tuple[int, str]:
+        """The number of replaced rows, and the problem to report unless repeated keys are allowed."""
+        allow = "add --allow-repeated-keys to keep the last row of each key"
+        try:
+            count, first = keys.count(set(self._bad.lines))
+        except OSError as error:
+            problem = f"repeated keys are not counted, because the temporary directory can't be used: {error.strerror}"
+            self._events.warning(problem)
+            return 0, f"rows may have replaced each other: set TMPDIR to a directory with free space, or {allow}"
+        if first is None:
+            return 0, ""
+        rows = "1 row was" if count == 1 else f"{count} rows were"
+        remedy = f"name a further --key, use --number-rows, or {allow}" if self._layout.keys else allow
+        example = f"line {first.line} has the key of line {first.earlier}"
+        return count, f"{rows} replaced by a later one with the same key ({example}): {remedy}"
+
+    def _incomplete(self, counts: ImportCounts, problems: list[str]) -> ImportStopped:
+        """The error of an import that has read the whole file. `problems` are those other than bad lines."""
+        bad, earlier = self._bad, self._start.bad_lines
+        places = [f"{earlier} up to line {self._start.line}, before --resume"] if earlier else []
+        places += [f"{'line' if len(bad.lines) == 1 else 'lines'} {line_ranges(bad.lines)}"] if bad.lines else []
+        skipped = [f"{counted(counts.bad_lines, 'bad line')} not stored ({'; '.join(places)})"] if places else []
+        stopped = ImportStopped("; ".join([*skipped, *problems, "it is safe to repeat the import"]))
+        stopped.counts, stopped.stored = counts, counts.stored - self._start.stored
+        stopped.is_for_duplicates = not problems and bad.duplicates == counts.bad_lines
+        return stopped
 
     def _load(self, records: Iterator[NewRecord | BadRow], stop: ImportStop) -> ImportPosition:
         bad = self._bad
@@ -245,15 +272,17 @@ class ImportRun:
             line = load_records(until_stopped, loader, bad, self._events.progress)
             if loader.error or stop.requests or bad.fatal or bad.is_limit_reached:
                 raise self._stopped(loader, line, is_requested=bool(stop.requests) and not loader.error)
-        return self._position(line, loader.stored)
+        return self._position(line, loader.stored, loader.expired)
 
-    def _position(self, line: int, stored: int) -> ImportPosition:
-        bad_lines = sum(each <= line for each in self._bad.lines)
-        return ImportPosition(line, self._start.stored + stored, self._start.bad_lines + bad_lines)
+    def _position(self, line: int, stored: int, expired: int) -> ImportPosition:
+        start, bad_lines = self._start, sum(each <= line for each in self._bad.lines)
+        return ImportPosition(
+            max(start.line, line), start.stored + stored, start.bad_lines + bad_lines, start.expired + expired
+        )
 
-    def _save(self, line: int, stored: int) -> None:
+    def _save(self, line: int, stored: int, expired: int) -> None:
         if self._start.stored + stored >= WINDOW_RECORDS_MIN:  # fewer are repeated in no time
-            self._saved = self._position(line, stored)
+            self._saved = self._position(line, stored, expired)
             self._change_checkpoint(lambda checkpoint: checkpoint.save(self._saved))
 
     def _change_checkpoint(self, change: Callable[[CheckpointFile[ImportPosition]], None]) -> None:
@@ -338,7 +367,7 @@ def records_of(
                     yield with_output_advice(row, layout) if number == 1 else row
                 else:
                     yield table.record_of(row, number) if layout.is_table else exported(row)
-        table.warn_at_end()
+        table.check_at_end()
     except FieldMissing as error:
         if not layout.is_table:
             raise RowError(f"{error}; {NOT_AN_EXPORT}") from error

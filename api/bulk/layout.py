@@ -60,9 +60,9 @@ class FileLayout:
     finds numbers or booleans in it. Cells that equal one of the `nulls` are null.
 
     `delimiter` is the character between the cells of CSV. `columns` are the names for a CSV file or a sheet that has no
-    header, so that its first row is imported too.
+    header, so that its first row is imported too. `header_line` is the number of the header's line, from 1.
 
-    What is None is detected. An import is resumed only with the same `checkpoint_text`.
+    What is None follows from the file, or the import is refused. An import is resumed only with the same layout.
     """
 
     form: Format | None = None
@@ -82,6 +82,7 @@ class FileLayout:
     decimal_point: bool = False
     delimiter: str | None = None
     columns: Sequence[str] = ()
+    header_line: int | None = None
 
     def checked(self, file: str) -> Self:
         """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
@@ -90,6 +91,7 @@ class FileLayout:
             raise InvalidOptions("`keys` and `indexes` are lists of fields, and `prefix` is bytes")
         types, nulls = self._checked_types(form)
         self._check_keys(form)
+        self._check_header_line(form)
         if self.decimal_comma and self.decimal_point:
             raise InvalidOptions("give either --decimal-comma or --decimal-point")
         if self.quotes and form is not Format.CSV:
@@ -133,6 +135,16 @@ class FileLayout:
             raise InvalidOptions(f"--columns has {name!r} more than once")
         return columns
 
+    def _check_header_line(self, form: Format) -> None:
+        if self.header_line is None:
+            return
+        if form not in (Format.CSV, Format.XLSX):
+            raise only_for_csv("--header-line", form)
+        if type(self.header_line) is not int or self.header_line < 1:
+            raise InvalidOptions("--header-line is the number of a line, from 1")
+        if self.columns:
+            raise InvalidOptions("--columns is for a file without a header: give it, or --header-line")
+
     def _check_keys(self, form: Format) -> None:
         if self.keys and self.number_rows:
             raise InvalidOptions("--number-rows is for a file without a key column: give it, or --key")
@@ -169,15 +181,6 @@ class FileLayout:
     @property
     def _type_options(self) -> dict[str, object]:
         return {"--type": self.types, "--infer-types": self.infer_types, "--null": self.nulls}
-
-    @property
-    def checkpoint_text(self) -> str:
-        """A string that identifies a checked layout in the checkpoint of an import."""
-        # Options that were added after 0.2.0 are left out while they are unset, so that its checkpoints still match.
-        text = repr(self).replace(", delimiter=None, columns=())", ")")
-        text = text.replace(", decimal_point=False)", ")")
-        text = text.replace(", number_rows=False)", ")")
-        return text.replace(", types=(), infer_types=False, nulls=())", ")")
 
     @property
     def required_columns(self) -> list[Spellings]:

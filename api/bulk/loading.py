@@ -5,6 +5,7 @@ than on their size. A *window* is a run of consecutive rows. At its end all coll
 window is complete soon, and an import can be resumed after the last complete one.
 """
 
+import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
@@ -39,6 +40,8 @@ RANGES_SHOWN_MAX = 20
 ABORT_CHECK_INTERVAL_S = 0.2
 """How often a wait checks whether the import was aborted."""
 
+EXPIRED = 0
+"""The result of a row that was not sent because it has expired. No record has this version."""
 
 REJECTIONS = (InvalidRequest, DuplicateValue)
 """The errors that concern only their row, so that the import goes on."""
@@ -59,6 +62,7 @@ class ImportWindow:
     records: int = 0
     size: int = 0
     stored: int = 0
+    expired: int = 0
     rejected: int = 0
 
 
@@ -80,9 +84,10 @@ class Loader:
     """Stores records concurrently. The last of several records with the same key wins.
 
     `leaders` are the leaders of all partitions. `on_rejected` gets each record that the cluster rejects as invalid or
-    as a duplicate. `on_complete` gets a line and a number of records, when all up to that line are stored or rejected.
-    `error` is the first with another cause; after it nothing more is sent. Once `is_aborted` returns True, no answer is
-    awaited. After `wait_for_answers`, each line is counted in `stored`, rejected, or in `not_stored` or `unknown`.
+    as a duplicate. `on_complete` gets a line and the numbers of stored and of expired records, when all up to that
+    line are one of these or rejected. `error` is the first with another cause; after it nothing more is sent. Once
+    `is_aborted` returns True, no answer is awaited. After `wait_for_answers`, each line is counted in `stored` or
+    `expired`, rejected, or in `not_stored` or `unknown`.
     """
 
     def __init__(
@@ -91,7 +96,7 @@ class Loader:
         client: Client,
         leaders: Sequence[str | None],
         on_rejected: Callable[[BadRow], None],
-        on_complete: Callable[[int, int], None],
+        on_complete: Callable[[int, int, int], None],
         is_aborted: Callable[[], bool] = lambda: False,
     ) -> None:
         self._leaders = leaders
@@ -103,10 +108,10 @@ class Loader:
         self._threads = ThreadPoolExecutor(BATCHES_IN_FLIGHT_MAX, "import")
         self._window = ImportWindow(WINDOW_RECORDS_MIN)
         self._ended_windows: deque[ImportWindow] = deque()
-        self._stored_in_complete_windows = 0
+        self._stored_in_complete_windows = self._expired_in_complete_windows = 0
         self._open: dict[int, ImportBatch] = {}
         self._in_flight: dict[Future[list[Result]], ImportBatch] = {}
-        self.stored = 0
+        self.stored = self.expired = 0
         self.error: RingholdError | None = None
         self.not_stored: list[int] = []
         self.unknown: list[int] = []
@@ -175,14 +180,20 @@ class Loader:
             batch = self._in_flight.pop(future)
             results = zip(batch.records, future.result(), strict=True)
             failures = [(record, result) for record, result in results if isinstance(result, RingholdError)]
-            batch.window.stored += len(batch.records) - len(failures)
-            self.stored += len(batch.records) - len(failures)
+            expired = future.result().count(EXPIRED)
+            stored = len(batch.records) - len(failures) - expired
+            batch.window.stored += stored
+            batch.window.expired += expired
+            self.stored += stored
+            self.expired += expired
             for record, error in sorted(failures, key=lambda failure: failure[0].line):
                 self._record_failure(batch.window, record, error)
         windows = self._ended_windows
-        while windows and windows[0].stored + windows[0].rejected == windows[0].records:
-            self._stored_in_complete_windows += windows[0].stored
-            self._on_complete(windows.popleft().last_line, self._stored_in_complete_windows)
+        while windows and windows[0].stored + windows[0].expired + windows[0].rejected == windows[0].records:
+            window = windows.popleft()
+            self._stored_in_complete_windows += window.stored
+            self._expired_in_complete_windows += window.expired
+            self._on_complete(window.last_line, self._stored_in_complete_windows, self._expired_in_complete_windows)
 
     def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
         if isinstance(error, REJECTIONS):
@@ -276,16 +287,21 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
     """The result of each record. If the whole batch is rejected, it is split until the invalid record is found."""
     if len(records) == 1:
         return [store_one(client, records[0])]
+    now_s = time.time()  # not when the row was read: it may have waited for a pipe or for the cluster since
+    ttls = [record.ttl_at(now_s) for record in records]
+    writes = [
+        Set(it.key, it.value, it.indexes, ttl=literal_ttl(ttl_s), if_absent=it.if_absent)
+        for it, ttl_s in zip(records, ttls, strict=True)
+        if ttl_s != 0
+    ]
     try:
-        results = client.batch(
-            [Set(it.key, it.value, it.indexes, ttl=literal_ttl(it.ttl_s), if_absent=it.if_absent) for it in records],
-            raise_on_error=False,
-        )
+        answers = iter(client.batch(writes, raise_on_error=False) if writes else ())
     except InvalidRequest:
         middle = len(records) // 2
         return [*store_batch(client, records[:middle]), *store_batch(client, records[middle:])]
     except RingholdError as error:
         return [error] * len(records)
+    results = [EXPIRED if ttl_s == 0 else next(answers) for ttl_s in ttls]
     if any(isinstance(result, InvalidRequest) for result in results):
         last_lines = {record.key: record.line for record in records}
         for place, record in enumerate(records):
@@ -296,10 +312,10 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
 
 
 def store_one(client: Client, record: NewRecord) -> Result:
+    if (ttl_s := record.ttl_at(time.time())) == 0:
+        return EXPIRED
     try:
-        return client.set(
-            record.key, record.value, record.indexes, ttl=literal_ttl(record.ttl_s), if_absent=record.if_absent
-        )
+        return client.set(record.key, record.value, record.indexes, ttl=literal_ttl(ttl_s), if_absent=record.if_absent)
     except RingholdError as error:
         return error
 

@@ -4,7 +4,7 @@ A Parquet file can't be continued after a crash, because its index is at its end
 record batches to its partial file, and converts them when it has all records.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, BinaryIO
 
@@ -12,18 +12,23 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from .._internal.documents.json_forms import index_value_json
-from ..client import Record
 from ..limits import MIB
 from .headers import check_required, column_names, warn_of_repeated_names
 from .layout import TEXT, FileLayout
 from .parquet_cells import int96_cells
 from .parquet_sizes import rows_per_read
-from .record_fields import ENCODER, exported_record
+from .record_fields import ENCODER, ExportPage, exported_record
 from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError
 
 INDEX_ENTRY = pa.struct([("name", pa.string()), ("type", pa.string()), ("value", pa.string())])
 SCHEMA = pa.schema(
-    [("key", pa.binary()), ("value", pa.binary()), ("indexes", pa.list_(INDEX_ENTRY)), ("ttl_s", pa.float64())]
+    [
+        ("key", pa.binary()),
+        ("value", pa.binary()),
+        ("indexes", pa.list_(INDEX_ENTRY)),
+        ("ttl_s", pa.float64()),
+        ("expires_at", pa.string()),
+    ]
 )
 
 ROW_GROUP_BYTES = 16 * MIB
@@ -33,13 +38,15 @@ READ_ERRORS = (pa.ArrowException, OSError, ValueError, OverflowError, LookupErro
 """pyarrow reports damage in many ways, also by values that Python can't represent."""
 
 
-def arrow_batch(records: Sequence[Record]) -> bytes:
+def arrow_batch(page: ExportPage) -> bytes:
     """The records as one message of Arrow's streaming format."""
+    records = page.records
     columns = [
         [record.key for record in records],
         [record.value for record in records],
         [[index_entry(name, each) for name, values in record.indexes.items() for each in values] for record in records],
         [record.ttl_s for record in records],
+        list(map(page.expiry_of, records)),
     ]
     return bytes(pa.record_batch(columns, schema=SCHEMA).serialize())
 

@@ -8,7 +8,8 @@ import io
 import re
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from typing import Any
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -23,12 +24,14 @@ from .text_lines import BYTE_ORDER_MARK
 RESULT_FIELDS = frozenset({"stale", "behind_ms", "next_page_token", "previous_page_token"})
 """What `-o json` adds to a line about the read that found it. An import ignores them, and the versions too."""
 
-KNOWN_FIELDS = frozenset({*EXPORT_FIELDS, "indexes", "ttl_s", "version", "create_version", *RESULT_FIELDS})
+KNOWN_FIELDS = frozenset(
+    {*EXPORT_FIELDS, "indexes", "ttl_s", "expires_at", "version", "create_version", *RESULT_FIELDS}
+)
 MATCH_FIELDS = frozenset({"key", "index_value", "record"})
 """A line of `find --values`."""
 
 BASE64 = "base64"
-CSV_HEADER = b"key,value,indexes,ttl_s,base64\r\n"
+CSV_HEADER = b"key,value,indexes,ttl_s,base64,expires_at\r\n"
 NOT_AN_EXPORT = "to import a file that is not an export, add --key FIELD or --number-rows"
 
 FORMULA_SIGN = r"(?![-+][0-9]++(?:\.[0-9]++)?\Z)[-+=@\uff0d\uff0b\uff1d\uff20]"
@@ -42,30 +45,51 @@ TEXT_MARK = "'"
 """Precedes Base64 that begins with a plus sign."""
 
 ENCODER = msgspec.json.Encoder()
+EPOCH = datetime.fromtimestamp(0, UTC)
 
 
-def json_lines(records: Sequence[Record]) -> bytes:
+class ExportPage(NamedTuple):
+    """Records, and the time since 1970 from which their TTLs count. That is unknown for a stopped replica."""
+
+    records: Sequence[Record]
+    read_at_ms: int | None
+
+    def expiry_of(self, record: Record) -> str | None:
+        """The field `expires_at` of a record."""
+        if not record.ttl_s or self.read_at_ms is None:
+            return None
+        moment = EPOCH + timedelta(milliseconds=self.read_at_ms + round(record.ttl_s * 1000))
+        return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def json_lines(page: ExportPage) -> bytes:
     """One line of JSON for each record.
 
-    >>> json_lines([Record(b"k", b"\\xff", 1, 1, {"n": [b"a", b"\\xf8\\x01"]}, ttl_s=1.5)])
-    b'{"key":"k","value":{"base64":"/w=="},"indexes":{"n":["a",{"bool":"true"}]},"ttl_s":1.5}\\n'
+    >>> json_lines(ExportPage([Record(b"k", b"\\xff", 1, 1, ttl_s=1.5)], 0))
+    b'{"key":"k","value":{"base64":"/w=="},"ttl_s":1.5,"expires_at":"1970-01-01T00:00:01.500Z"}\\n'
     """
-    return ENCODER.encode_lines([record_json(each.key, each.value, each.indexes, each.ttl_s, None) for each in records])
+    lines = []
+    for record in page.records:
+        fields = record_json(record.key, record.value, record.indexes, record.ttl_s, None)
+        if expires_at := page.expiry_of(record):
+            fields["expires_at"] = expires_at
+        lines.append(fields)
+    return ENCODER.encode_lines(lines)
 
 
-def json_lines_for_terminal(records: Sequence[Record]) -> bytes:
+def json_lines_for_terminal(page: ExportPage) -> bytes:
     """The result of `json_lines`, with the characters escaped that are unsafe on a terminal."""
-    return "\n".join(map(escaped_json, json_lines(records).decode().split("\n"))).encode()
+    return "\n".join(map(escaped_json, json_lines(page).decode().split("\n"))).encode()
 
 
-def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
-    """One row for each record, with the cells of CSV_HEADER. The last one names the cells that are in Base64.
+def csv_lines(page: ExportPage, delimiter: str = ",") -> bytes:
+    """One row for each record, with the cells of CSV_HEADER. The cell `base64` names those that are in Base64.
 
-    >>> csv_lines([Record(b"k", b"a,b", 1, 1, {"n": [b"x"]}), Record(b"\\0", b"", 1, 1, ttl_s=2.0)])
-    b'k,"a,b","{""n"":[""x""]}",,\\r\\nAA==,,,2.0,key\\r\\n'
+    >>> csv_lines(ExportPage([Record(b"k", b"a,b", 1, 1, {"n": [b"x"]}), Record(b"\\0", b"", 1, 1, ttl_s=2.0)], 0))
+    b'k,"a,b","{""n"":[""x""]}",,,\\r\\nAA==,,,2.0,key,1970-01-01T00:00:02.000Z\\r\\n'
     """
     rows = []
-    for record in records:
+    for record in page.records:
         key, value, encoded = plain_text(record.key), plain_text(record.value), []
         if key is None or key.isspace():  # a row of blank cells is skipped
             key = base64_cell(record.key)
@@ -78,7 +102,7 @@ def csv_lines(records: Sequence[Record], delimiter: str = ",") -> bytes:
             indexes = escaped_json(indexes)
         if INNER_FORMULA.search(indexes):
             indexes = indexes.replace(";", r"\u003b").replace("=", r"\u003d")
-        rows.append((key, value, indexes, record.ttl_s, " ".join(encoded)))
+        rows.append((key, value, indexes, record.ttl_s, " ".join(encoded), page.expiry_of(record)))
     text = io.StringIO()
     csv.writer(text, delimiter=delimiter).writerows(rows)
     return text.getvalue().encode()
@@ -113,14 +137,22 @@ def exported_record(line: int, fields: Mapping[str, Any]) -> NewRecord | BadRow:
         missing = [f"the field {name!r} is missing" for name in EXPORT_FIELDS if name not in fields]
         return BadRow(line, f"{[*missing, *unknown][0]}; {NOT_AN_EXPORT}", tuple(fields))
     try:
-        return NewRecord(line, *parse_record(fields))
+        record = NewRecord(line, *parse_record(fields))
     except InvalidRequest as error:
         return BadRow(line, error.message)
+    if (expires_at := fields.get("expires_at")) not in (None, ""):
+        try:
+            record.expires_at_s = (datetime.fromisoformat(expires_at) - EPOCH).total_seconds()
+        except (TypeError, ValueError):  # the subtraction fails without a zone
+            return BadRow(line, "'expires_at' is not a time with a zone, such as 2026-01-31T12:00:00Z")
+    return record
 
 
 def output_problem(fields: Mapping[str, Any]) -> str | None:
     """What to do about a line of `-o json` that is no record. None if no command prints such a line."""
     names = fields.keys() - RESULT_FIELDS
+    if names >= {"key", "value", "projected"}:
+        return "it has only some fields of its record, and would erase the others: leave out --field"
     if names == {"key"}:
         return f"it has only a key: leave out --keys-only; {NOT_AN_EXPORT}"
     if names == {"key", "index_value"}:

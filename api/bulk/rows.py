@@ -4,6 +4,7 @@ import difflib
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 from typing import Any, TypeAlias
 
 FIELDS_SHOWN_MAX = 50
@@ -51,12 +52,24 @@ class BadRow:
 
 @dataclass(slots=True)
 class NewRecord:
+    """A record to store. `expires_at_s` is in seconds since 1970."""
+
     line: int
     key: bytes
     value: bytes
     indexes: Mapping[str, Sequence[bytes]]
     ttl_s: float | None = None
     if_absent: bool = False
+    expires_at_s: float | None = None
+
+    def ttl_at(self, now_s: float) -> float | None:
+        """The TTL with which it is stored at this time, which is 0 if it has expired.
+
+        It is at most `ttl_s`, because the clock of the exporting machine may have been ahead.
+        """
+        if self.expires_at_s is None:
+            return self.ttl_s
+        return max(0, min(round(self.expires_at_s - now_s, 3), self.ttl_s or inf))
 
     @property
     def size(self) -> int:

@@ -57,8 +57,8 @@ class IndexState:
     """One `--index`, and what its values so far say about mistakes."""
 
     field: IndexedField
+    has_field: bool = False
     has_values: bool = False
-    has_numbers: bool = False
     has_words: bool = False
 
 
@@ -119,8 +119,8 @@ class TableRecords:
         if not self._is_sheet:
             self._extended_json.examine(row, number)
 
-    def warn_at_end(self) -> None:
-        """Add the warnings that depend on all rows."""
+    def check_at_end(self) -> None:
+        """Add the warnings that depend on all rows. Raises RowError if none of them has a field to index."""
         if (row := self._last_row) is None:
             if self._lacks_keys:
                 self._warnings.add("keys", f"no row has a key; {NUMBERING_ADVICE}")
@@ -131,14 +131,16 @@ class TableRecords:
             self._warn_of_nested_rows(row)
         if self._is_sheet and label.lower().strip(b": ") in TOTALS:
             self._warnings.add("total", f"line {row.line} looks like a row of totals, and is imported like the others")
-        self.columns.warn_of_points()
         self._spellings.report(self._warnings)
         self._extended_json.report(self._warnings)
         for index in self._indexes:
             argument, path, _ = index.field
+            if not (index.has_values or index.has_field):
+                problem = f"no row has the field {path!r}{similar_name_text(path, row.fields)}"
+                raise RowError(f"{problem}: correct --index {argument}, or leave it out")
             if not index.has_values:
-                text = f"no row has a value for {path!r}{similar_name_text(path, row.fields)}, so it is not indexed"
-            elif argument == path and (index.has_numbers or not index.has_words):  # no type was given
+                text = f"no row has a value for {path!r}, so it is not indexed"
+            elif argument == path and not index.has_words:  # no type was given
                 text = (
                     f"the numbers in {path!r} are indexed as text, in which 100 is before 25; for ranges use "
                     f"--index {path}:number, otherwise {path}:text"
@@ -186,6 +188,7 @@ class TableRecords:
             path, kind, content = argument, None, row.fields[argument]
         else:
             content = field_at(row.fields, path)
+        index.has_field = index.has_field or content is not None or has_null_at(row.fields, path)
         if kind is None and isinstance(content, str):
             value = self._text_value(row, path, content, index)
             return path, [value] if value or not self._is_sheet else []
@@ -209,8 +212,9 @@ class TableRecords:
             index.has_words = index.has_words or not (NUMBER.fullmatch(item) if item else self._is_sheet)
         elif isinstance(item, bool):
             index.has_words = True
-        else:
-            index.has_numbers = True
+        elif index.field.argument == path:  # no type was given
+            advice = f"write --index {path}:number, or {path}:text for a code"
+            raise RowError(f"can't index {path!r}: as text, a number would sort and compare wrongly; {advice}")
         return scalar_bytes(path, item)
 
     def _typed_value(self, kind: TypeName, item: object, index: IndexState) -> bytes:
@@ -246,13 +250,13 @@ class TableRecords:
                 problem = f"{quoted_names([text])} is not a number with a decimal comma, such as 1.234,5"
                 raise RowError(f"can't index {index.field.path!r}: {problem}")
             return re.sub(r"[.\s']", "", text).replace(",", ".")
-        if GROUPED_NUMBER.fullmatch(text):
-            try:
+        try:
+            if GROUPED_NUMBER.fullmatch(text):
                 return without_separators(text, self.columns.decimal_mark(index.field.path))
-            except UnfitCell as error:
-                raise RowError(f"can't index {index.field.path!r}: {quoted_names([text])} {error}") from error
-        if self._is_sheet:
-            self.columns.note_number(index.field.path, text)
+            if self._is_sheet:
+                self.columns.check_point(index.field.path, text)
+        except UnfitCell as error:
+            raise RowError(f"can't index {index.field.path!r}: {quoted_names([text])} {error}") from error
         return text
 
 
@@ -280,6 +284,17 @@ def field_at(content: object, path: str) -> Any:
         if (value := field_at(content.get(path[:end]), path[end + 1 :])) is not None:
             return value
     return None
+
+
+def has_null_at(fields: Mapping[str, Any], path: str) -> bool:
+    """Whether a row without a value at the path has the field all the same, or has nothing where the path leads in."""
+    parent, _, name = path.rpartition(".")
+    if path in fields or not parent:
+        return path in fields
+    content = field_at(fields, parent)
+    if not content:
+        return has_null_at(fields, parent)
+    return any(isinstance(item, Mapping) and name in item for item in items_of(content))
 
 
 def unwrapped_id(content: Any) -> Any:

@@ -13,6 +13,7 @@ from .._internal.documents.json_forms import TypeName
 from .cell_types import (
     AMBIGUOUS_COMMA,
     GROUPED_NUMBER,
+    JSON_NUMBER,
     ColumnType,
     UnfitCell,
     bool_of,
@@ -58,7 +59,6 @@ class TypedColumns:
         self._inferred: set[str] = set()
         self._with_thousands_commas: set[str] = set()
         self._with_fractions: set[str] = set()  # the columns in which a dot was surely a decimal point
-        self._maybe_thousands: dict[str, str] = {}  # by column, its first cell like 1.234
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
@@ -89,22 +89,14 @@ class TypedColumns:
             return ","
         return "." if self._layout.decimal_point or name in self._with_thousands_commas else None
 
-    def note_number(self, name: str, text: str) -> None:
-        """Notes what a cell that is read as a number says about the dots in its column."""
-        if "." not in text or name in self._with_fractions:
+    def check_point(self, name: str, text: str) -> None:
+        """Raises UnfitCell if the point in a number may separate thousands, as all others in its column so far."""
+        if "." not in text or name in self._with_fractions or self.decimal_mark(name):
             return
         if MAYBE_THOUSANDS.fullmatch(text):
-            self._maybe_thousands.setdefault(name, text)
-        else:
-            self._with_fractions.add(name)
-
-    def warn_of_points(self) -> None:
-        """Warns of each column in which all dots may separate thousands. Call it after the last row."""
-        for name, text in self._maybe_thousands.items():
-            if name not in self._with_fractions and self.decimal_mark(name) is None:
-                verb = "stored" if name in self._types and self._types[name].kind == TypeName.NUMBER else "indexed"
-                advice = "if its point separates thousands, add --decimal-comma, otherwise --decimal-point"
-                self._warnings.add(f"points {name}", f"in {name!r}, {text} is {verb} as a fraction; {advice}")
+            whole = text.replace(".", "")
+            raise UnfitCell(f"is ambiguous; for {text} add --decimal-point, and for {whole} add --decimal-comma")
+        self._with_fractions.add(name)
 
     def _is_null(self, cell: str) -> bool:
         return cell in self._layout.nulls or cell.strip() in self._layout.nulls
@@ -116,7 +108,7 @@ class TypedColumns:
                 raise UnfitCell(f"is not a plain {kind} as in the first rows; add --type {name}:text or --null")
             if kind == TypeName.NUMBER:
                 number = number_text(text, self.decimal_mark(name))
-                self.note_number(name, text)
+                self.check_point(name, text)
                 return msgspec.Raw(number)
             if kind == TypeName.BOOL:
                 return bool_of(text)
@@ -143,14 +135,15 @@ class TypedColumns:
                 break
         columns = self._cells_by_column([row for row in sample if isinstance(row, Row)])
         self._with_thousands_commas = {name for name, cells in columns.items() if commas_separate_thousands(cells)}
+        self._with_fractions |= {name for name, cells in columns.items() if any(map(is_surely_fraction, cells))}
         self._infer_or_warn(columns)
         yield from held
 
     def _is_ambiguous(self, row: Row | BadRow, names: set[str]) -> bool:
         if isinstance(row, BadRow):
             return False
-        cells = [row.fields.get(name, "") for name in names if self.decimal_mark(name) is None]
-        return any(AMBIGUOUS_COMMA.fullmatch(cell.strip()) for cell in cells)
+        cells = [row.fields.get(name, "").strip() for name in names if self.decimal_mark(name) is None]
+        return any(AMBIGUOUS_COMMA.fullmatch(cell) or MAYBE_THOUSANDS.fullmatch(cell) for cell in cells)
 
     def _infer_or_warn(self, columns: dict[str, Cells]) -> None:
         kinds = {name: self._suggested(cells) for name, cells in columns.items() if name not in self._types}
@@ -224,3 +217,7 @@ class TypedColumns:
             return TypeName.BOOL
         is_number = PLAIN_NUMBERS["," if self._layout.decimal_comma else "."].fullmatch(text)
         return TypeName.NUMBER if is_number else TEXT
+
+
+def is_surely_fraction(text: str) -> bool:
+    return "." in text and bool(JSON_NUMBER.fullmatch(text)) and not MAYBE_THOUSANDS.fullmatch(text)

@@ -8,7 +8,7 @@ from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
 from copy import copy
 from datetime import date, datetime, time, timedelta
-from itertools import count, repeat
+from itertools import count, islice, repeat
 from math import isfinite
 from typing import Any, BinaryIO
 
@@ -17,7 +17,15 @@ from openpyxl.utils.exceptions import InvalidFileException
 
 from ..limits import MIB
 from .formats import OLD_OFFICE_MARK
-from .headers import TableColumns, check_required, find_header, header_width_min
+from .headers import (
+    TableColumns,
+    check_is_header,
+    check_required,
+    find_header,
+    header_at,
+    header_width_min,
+    needs_evidence,
+)
 from .iso_times import duration_text
 from .layout import FileLayout
 from .rows import BadRow, FieldMissing, ImportWarnings, Row, RowError, quoted_names
@@ -34,6 +42,9 @@ TAGS_PER_BYTE_MAX = 5
 SHEET_ROWS_MAX = 1_048_576
 """The limit of the format. openpyxl would yield each empty row before one with any number."""
 
+SAMPLE_ROWS_MAX = 200
+"""The rows below a header that show whether it is one."""
+
 FORMULA_TAG = re.compile(rb"<(?:\w+:)?f[ >]")
 CONTROL_ESCAPE = re.compile(r"_x(00[01][0-9A-Fa-f])_")
 
@@ -48,13 +59,13 @@ SheetRow = tuple[int, list[Any], str]
 
 
 def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row | BadRow]:
-    """The rows of `layout.sheet`, or of the first visible sheet with the required fields. Raises RowError."""
+    """The rows of `layout.sheet`, or of the only visible sheet with the required fields. Raises RowError."""
     try:
         with ExitStack() as stack:
             # openpyxl reads either the results of formulas or the formulas, and gives a missing result as no value.
             views = (True, False) if inspect_archive(source) else (True,)
             books = [stack.enter_context(closing(open_workbook(source, results=each))) for each in views]
-            name = choose_sheet(books[0], layout, warnings)
+            name = choose_sheet(books[0], layout)
             rows = stack.enter_context(closing(sheet_rows([book[name] for book in books], warnings)))
             header = list(layout.columns) or take_header(rows, books[0][name], layout, warnings)
             if not header:
@@ -84,11 +95,16 @@ def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) ->
 
 def take_header(rows: Iterator[SheetRow], sheet: Any, layout: FileLayout, warnings: ImportWarnings) -> list[str]:
     """Reads the `rows` of the `sheet` up to its header, and returns the names. An empty sheet has none."""
-    width_min = 0
-    if not layout.required_columns:
+    if layout.header_line:
+        return header_at(as_names(rows), layout.header_line)[1]
+    with closing(sheet_rows([sheet], warnings)) as ahead:
+        width_min = 0 if layout.required_columns else header_width_min(as_names(ahead))
+    line, header = find_header(as_names(rows), layout.required_columns, warnings, width_min)
+    if header and needs_evidence(header, layout):
         with closing(sheet_rows([sheet], warnings)) as ahead:
-            width_min = header_width_min(as_names(ahead))
-    return find_header(as_names(rows), layout.required_columns, warnings, width_min)
+            below = (cells for number, cells in as_names(ahead) if number > line)
+            check_is_header(line, header, list(islice(below, SAMPLE_ROWS_MAX)), layout)
+    return header
 
 
 def inspect_archive(source: BinaryIO) -> bool:
@@ -120,7 +136,7 @@ def open_workbook(source: BinaryIO, *, results: bool) -> Any:
         return openpyxl.load_workbook(source, read_only=True, data_only=results, keep_links=False)
 
 
-def choose_sheet(book: Any, layout: FileLayout, warnings: ImportWarnings) -> str:
+def choose_sheet(book: Any, layout: FileLayout) -> str:
     names = [sheet.title for sheet in book.worksheets]
     if not names:
         raise RowError("the workbook has no sheet that can be read: save it as a plain, not a strict, .xlsx file")
@@ -133,7 +149,8 @@ def choose_sheet(book: Any, layout: FileLayout, warnings: ImportWarnings) -> str
     for sheet in (sheet for sheet in book.worksheets if sheet.sheet_state == "visible"):
         try:
             with closing(sheet_rows([sheet], ignored)) as rows:
-                if header := find_header(as_names(rows), required, ignored):
+                from_header = (row for row in as_names(rows) if row[0] >= (layout.header_line or 1))
+                if header := find_header(from_header, required, ignored)[1]:
                     check_required(header, required)
                     fitting.append(sheet.title)
         except FieldMissing as error:
@@ -142,8 +159,7 @@ def choose_sheet(book: Any, layout: FileLayout, warnings: ImportWarnings) -> str
     if not fitting and problems:
         raise problems[0]
     if fitting[1:]:
-        others = quoted_names(fitting[1:])
-        warnings.add("sheets", f"only the sheet {fitting[0]!r} is imported; for {others}, add --sheet")
+        raise RowError(f"the sheets {quoted_names(fitting)} have rows to import: name one with --sheet")
     return str([*fitting, *names][0])
 
 

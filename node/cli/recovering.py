@@ -14,6 +14,7 @@ from rich.table import Table
 
 from ...api.bulk.exporting import encoding_of, write_stream
 from ...api.bulk.formats import Format
+from ...api.bulk.record_fields import ExportPage
 from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
@@ -151,7 +152,7 @@ def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
         damaged += 1
         typer.echo(f"the record of {key!r} is damaged", err=True)
 
-    pages = ([record] for record in salvaged_records(node.engine, group, report))
+    pages = (ExportPage([record], read_at_ms=None) for record in salvaged_records(node.engine, group, report))
     try:
         write_stream(pages, encoding_of(Format.JSONL, "-"), sys.stdout.buffer)
         sys.stdout.buffer.flush()

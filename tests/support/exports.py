@@ -13,12 +13,13 @@ from ringhold.api.bulk.exporting import encoding_of, write_stream
 from ringhold.api.bulk.formats import Format
 from ringhold.api.bulk.importing import records_of
 from ringhold.api.bulk.layout import FileLayout
+from ringhold.api.bulk.record_fields import ExportPage
 from ringhold.api.bulk.rows import BadRow, ImportWarnings, NewRecord
 
 
-def exported(records: Sequence[Record], form: Format) -> bytes:
+def exported(records: Sequence[Record], form: Format, read_at_ms: int = 0) -> bytes:
     """The content of an export."""
-    write_stream([list(records)], encoding_of(form, ""), file := BytesIO())
+    write_stream([ExportPage(records, read_at_ms)], encoding_of(form, ""), file := BytesIO())
     return file.getvalue()
 
 
@@ -62,3 +63,4 @@ def assert_read_back(records: Sequence[Record], form: Format) -> None:
     assert [
         each if isinstance(each, BadRow) else (each.key, each.value, each.indexes, each.ttl_s) for each in found
     ] == [(each.key, each.value, each.indexes, each.ttl_s) for each in records]
+    assert [each.expires_at_s for each in found] == [each.ttl_s for each in records]

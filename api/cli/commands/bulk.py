@@ -9,8 +9,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Annotated, NamedTuple
 
-import typer
-
 from ... import bulk
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
 from ..declarations import Commands, argument, option
@@ -48,11 +46,14 @@ class TableOptions(NamedTuple):
     prefix: Annotated[str | None, table_option("--prefix TEXT", "Put this before each key.")] = None
     trim: Annotated[bool, table_option("--trim", "Remove spaces around cells, keys and index values.")] = False
     delimiter: Annotated[
-        str | None, table_option("--delimiter CHAR", "The character between CSV cells, or `tab`. Detected if omitted.")
+        str | None, table_option("--delimiter CHAR", "The character between CSV cells, or `tab`, if it is ambiguous.")
     ] = None
     columns: Annotated[
         str | None,
         table_option("--columns NAME,…", "The names of the columns, for a CSV file or a sheet without a header."),
+    ] = None
+    header_line: Annotated[
+        int | None, table_option("--header-line N", "The line with the names of the columns, if it is not evident.")
     ] = None
     quotes: Annotated[
         Quotes | None,
@@ -104,12 +105,16 @@ def import_file(
         str | None, option("--encoding NAME", "Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected.")
     ] = None,
     bad_lines_max: Annotated[int, option("--bad-lines-max N", "Stop after N bad lines.", min=1)] = 20,
+    allow_repeated_keys: Annotated[
+        bool, option("--allow-repeated-keys", "Keep the last of several rows with the same key, instead of failing.")
+    ] = False,
     resume: Annotated[bool, option("--resume", "Continue an import that was interrupted.")] = False,
 ) -> None:
     """Import an export, or the rows of any table.
 
-    With --key or --number-rows, the value of each record is its row as JSON. Bad lines are reported on stderr and
-    skipped, and the exit code is then 1, or 6 if all are duplicates in a unique index. It is safe to repeat an import.
+    With --key or --number-rows, the value of each record is its row as JSON. The exit code is 0 only if every row is
+    stored or has expired. Bad lines are reported on stderr and skipped. They and repeated keys give the exit code 1, or
+    6 if the only bad lines are duplicates in a unique index. It is safe to repeat an import.
     """
     from ..progress import file_progress
 
@@ -119,11 +124,8 @@ def import_file(
     given |= {"prefix": as_bytes(table.prefix or ""), "columns": names_in(table.columns)}
     layout = bulk.FileLayout(form, encoding=encoding, **given)
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
-    duplicates = 0
 
     def show_bad_line(row: bulk.BadRow) -> None:
-        nonlocal duplicates
-        duplicates += row.is_duplicate
         print_note(f"line {row.line}: {' '.join(row.problem[:PROBLEM_CHARACTERS_MAX].split())}")
 
     with deferred_interrupt(lambda: stop.requests > 0), running_bulk() as stack:
@@ -136,15 +138,32 @@ def import_file(
             note=print_note,
         )
         stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, stop.handle_signal))
-        stored, replaced, bad = bulk.import_file(
-            client, source, layout, resume=resume, bad_lines_max=bad_lines_max, events=events, stop=stop
-        )
+        try:
+            counts = bulk.import_file(
+                client,
+                source,
+                layout,
+                resume=resume,
+                bad_lines_max=bad_lines_max,
+                allow_repeated_keys=allow_repeated_keys,
+                events=events,
+                stop=stop,
+            )
+        except bulk.ImportStopped as stopped:
+            if stopped.counts is not None:
+                stack.close()  # removes the progress bar
+                show_counts(options, stopped.counts)
+            raise
+    show_counts(options, counts)
+
+
+def show_counts(options: ClientOptions, counts: bulk.ImportCounts) -> None:
+    stored, replaced, bad, expired = counts
     rows = f"{stored} rows as " if replaced else ""
     records = count_text(stored - replaced, "record") if stored else "0 records"
     sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"
-    options.show(number_view(stored, sentence, {"imported": stored, "bad_lines": bad, "replaced": replaced}))
-    if bad:
-        raise typer.Exit(ExitCode.CONDITION_NOT_MET if duplicates == bad else ExitCode.FAILURE)
+    fields = {"imported": stored, "bad_lines": bad, "replaced": replaced, "expired": expired}
+    options.show(number_view(stored, f"{sentence}, {expired} expired" if expired else sentence, fields))
 
 
 def names_in(columns: str | None) -> list[str]:
@@ -181,13 +200,13 @@ def export_file(
     ] = None,
     resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
     consistent: Annotated[
-        bool, option("--consistent", "Export a consistent snapshot. Requires the backup permission.")
-    ] = False,
+        bool, option("--consistent/--no-consistent", "Read one snapshot, or the records as they change.")
+    ] = True,
 ) -> None:
     """Export records, with their index entries and TTLs.
 
-    The records are in no particular order. They are read while the cluster serves, so without --consistent an export is
-    not a snapshot. FILE is created or replaced only when the export is complete.
+    The records come from one snapshot, in no particular order. --no-consistent needs only the permission to read them,
+    but may copy part of a transaction. FILE gets the mode 0600, and is replaced only when the export is complete.
     """
     from ...bulk.exporting import is_stream
     from ..progress import export_progress

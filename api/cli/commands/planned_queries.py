@@ -68,7 +68,9 @@ def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOp
     check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
     request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
     with options.connect() as client:
-        options.show(guarded_view(*records_and_token(sender_of(client), request, shown.limit)))
+        options.show(
+            guarded_view(*records_and_token(sender_of(client), request, shown.limit), is_projected=bool(shown.fields))
+        )
 
 
 @app.subcommand(
@@ -141,7 +143,7 @@ def query_records(
 def show_records(output: OutputFormat, results: "Query[Any]", shown: QueryOutput) -> None:
     paging = Paging(shown.limit, shown.page_token)
     if output is not OutputFormat.CSV:
-        show_results(output, results, scan_view(results), "records", paging)
+        show_results(output, results, scan_view(results, is_projected=bool(shown.fields)), "records", paging)
         return
     from ..views.csv_tables import write_records
 

@@ -267,7 +267,7 @@ def find_records(
             name, **query, fields=fields or None, with_records=values or bool(fields), **paging.arguments()
         )
         view = ListView(
-            lambda match: match_json(match, is_compound=matches.is_compound),
+            lambda match: match_json(match, is_compound=matches.is_compound, is_projected=bool(fields)),
             lambda match: record_plain(match.record or match.key),
             match_table,
         )

@@ -118,6 +118,11 @@ def record_fields(record: "Record") -> Json:
     return record_json(record.key, record.value, record.indexes, record.ttl_s, (record.version, record.create_version))
 
 
+def projection_json(is_projected: bool) -> Json:
+    """Marks a record that has only the fields of `--field`, so that an import does not store it over the whole one."""
+    return {"projected": True} if is_projected else {}
+
+
 def age_json(found: "Record | Match[Record | None] | Results[Record | bytes]") -> Json:
     """Fields that only a stale read has. `behind_ms` is null if the staleness is unknown."""
     return {"stale": True, "behind_ms": found.behind_ms} if found.stale else {}
@@ -218,11 +223,15 @@ def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType"
     return stacked(table, styled("Long values are cut here. `-o plain` and `-o json` print them whole.", "dim"))
 
 
-def match_json(match: "Match[Record | None]", *, is_compound: bool) -> Json:
+def match_json(match: "Match[Record | None]", *, is_compound: bool, is_projected: bool = False) -> Json:
     encoded = without_directions(match.index_value)
     value = found_value_json(encoded) if is_compound else index_value_json(encoded)
     found = {"key": match.key, "index_value": value, **age_json(match)}
-    return found if match.record is None else {**found, "record": record_fields(match.record)}
+    return (
+        found
+        if match.record is None
+        else {**found, "record": {**record_fields(match.record), **projection_json(is_projected)}}
+    )
 
 
 def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
@@ -236,16 +245,18 @@ def match_table(matches: Sequence["Match[Record | None]"]) -> "RenderableType":
     return with_hint_if_cut(table, chain.from_iterable(rows))
 
 
-def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
+def scan_view(results: "Results[Record | bytes]", *, is_projected: bool = False) -> "ListView[Record | bytes]":
     """Keys, or records. A key does not say how old it may be, but the results do."""
-    return ListView(
-        lambda found: {"key": found, **age_json(results)} if isinstance(found, bytes) else record_view(found).json(),
-        record_plain,
-        scan_table,
-    )
+
+    def line(found: "Record | bytes") -> Json:
+        if isinstance(found, bytes):
+            return {"key": found, **age_json(results)}
+        return {**record_view(found).json(), **projection_json(is_projected)}
+
+    return ListView(line, record_plain, scan_table)
 
 
-def guarded_view(records: Sequence["Record"], read_token: str) -> OutputView:
+def guarded_view(records: Sequence["Record"], read_token: str, *, is_projected: bool) -> OutputView:
     """Records with their read token. In plain output it is the first line, because there may be no record."""
 
     def table() -> "RenderableType":
@@ -255,7 +266,10 @@ def guarded_view(records: Sequence["Record"], read_token: str) -> OutputView:
 
     return OutputView(
         table=table,
-        json=lambda: {"records": [record_view(each).json() for each in records], "read_token": read_token},
+        json=lambda: {
+            "records": [{**record_view(each).json(), **projection_json(is_projected)} for each in records],
+            "read_token": read_token,
+        },
         plain=lambda: b"".join([f"{read_token}\n".encode(), *map(record_plain, records)]),
     )
 

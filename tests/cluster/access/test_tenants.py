@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack
+from io import BytesIO
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -10,7 +11,8 @@ import pytest
 from support.fronts import NodeFront, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes
 
-from ringhold import Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
+from ringhold import AccessDenied, Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
+from ringhold.api.bulk import export_file
 from ringhold.api.cli.views.cluster import outcome_lines
 from ringhold.node.statemachine.dedupe import LARGE_BYTES_FACTOR
 
@@ -94,6 +96,15 @@ def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str,
         assert next(changes).key == b"ann/1"
     assert [match.key for match in ann.find("mail", prefix="x", where={"pay": StartsWith("7")})] == [b"ann/1"]
     assert list(ann.find("mail", "x", where={"pay": StartsWith("73")})) == []
+
+
+def test_a_tenant_exports_without_a_snapshot(clients: dict[str, Client]) -> None:
+    """The refusal names the option, and not the permission that would expose the other tenants."""
+    clients["ann"].set("ann/exported/1", "")
+    with pytest.raises(AccessDenied, match="--no-consistent") as refused:
+        export_file(clients["ann"], BytesIO(), prefix="ann/exported/")
+    assert "backup" not in str(refused.value)
+    assert export_file(clients["ann"], BytesIO(), prefix="ann/exported/", consistent=False).records == 1
 
 
 def test_a_limited_user_is_told_when_to_retry(front: NodeFront, clients: dict[str, Client], node: NodeProcess) -> None:

@@ -316,15 +316,15 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
         )
 
     for keys in (("--prefix", "user/00001"), ("--from", "user/000500", "--to", "user/000507")):
-        assert lines(run("export", "-", "--consistent", *keys).out) == lines(run("export", "-", *keys).out) != []
+        assert lines(run("export", "-", "--no-consistent", *keys).out) == lines(run("export", "-", *keys).out) != []
     expected, file = lines(run("export", "-", "--prefix", "user/").out), tmp_path / "all.jsonl"
     monkeypatch.setattr(exporting, "CHECKPOINT_INTERVAL_BYTES", 1)
     interrupt_after(monkeypatch, exporting, "json_lines", 1)
     with pytest.raises(ExportInterrupted):
-        export_file(client, file, prefix="user/", consistent=True)
+        export_file(client, file, prefix="user/")
     client.delete_range(whole_cluster=True)
-    assert run("export", str(file), "--prefix", "user/", "--resume").code == 2
-    export_file(client, file, prefix="user/", consistent=True, resume=True)
+    assert run("export", str(file), "--prefix", "user/", "--resume", "--no-consistent").code == 2
+    export_file(client, file, prefix="user/", resume=True)
     assert lines(file.read_text()) == expected
 
 

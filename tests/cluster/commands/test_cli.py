@@ -122,7 +122,7 @@ def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
     ended = ringhold("import", str(file), "--key", "id", "--index", "group", endpoints=cluster.endpoints)
     assert ended.returncode == 1
     assert ended.stdout == b"imported 1001 records, 1 bad line\n"
-    assert ended.stderr == b"line 1003: 1 cell, but the header has 2\n"
+    assert ended.stderr.startswith(b"line 1003: 1 cell, but the header has 2\nringhold: 1 bad line not stored")
     found = ringhold("find", "group", "g1", "-o", "plain", endpoints=cluster.endpoints[:1]).stdout.decode().split()
     assert found == [f"row-{number:04}" for number in range(1, 1001, 2)]
 

@@ -147,8 +147,8 @@ def test_the_error_for_a_missing_key_names_the_option(run, key, form, text):
     assert (result.code, "--number-rows" in result.err) == (1, True)
 
 
-def test_a_file_without_a_header_gets_a_warning(client, run):
-    result = run("import", "-", "--format", "csv", "--number-rows", stdin=b"Ann,2026-01-31\nBob,2026-02-01\n")
-    assert "if it is a row, it is not imported" in result.err
-    texts = run("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/", stdin=b"Ann,Ulm\nBob,Rom\n")
-    assert "the header is taken to be 'Ann', 'Ulm'" in texts.err
+def test_a_file_without_a_header_is_refused(client, run):
+    words, rows = ("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/"), b"Ann,Ulm\nBob,Rom\n"
+    refused = run(*words, stdin=rows)
+    assert (refused.code, "may be the header or a row" in refused.err, stored(client)) == (1, True, {})
+    assert (run(*words, "--header-line", "1", stdin=rows).code, len(stored(client))) == (0, 1)

@@ -5,18 +5,23 @@ import random
 import sqlite3
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from datetime import date
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from support.nodes import node_processes, running_nodes
+from support.nodes import node_processes, running_nodes, wait_until
 
-from ringhold import Client, Record, Set
+from ringhold import Client, Conflict, Record, Set
+from ringhold.api.backup import snapshots
 from ringhold.api.bulk import (
+    ExportCounts,
     ExportInterrupted,
     FileLayout,
     Format,
@@ -25,7 +30,9 @@ from ringhold.api.bulk import (
     ImportStopped,
     InvalidOptions,
     export_file,
+    export_pages,
     import_file,
+    loading,
 )
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.cli.app import main
@@ -77,7 +84,7 @@ def test_records_beyond_the_limits_are_bad_lines(
     assert main(["import", str(tmp_path / "rows.csv"), "--endpoints", endpoint, "--timeout", "60"]) == 1
     captured = capsys.readouterr()
     assert captured.out == "imported 1 record, 4 bad lines\n"
-    assert sorted(line[:6] for line in captured.err.splitlines()) == ["line 2", "line 3", "line 4", "line 5"]
+    assert sorted(line[:6] for line in captured.err.splitlines()[:-1]) == ["line 2", "line 3", "line 4", "line 5"]
 
 
 @pytest.fixture
@@ -103,8 +110,9 @@ def test_a_program_imports_a_table_and_exports_it(
     bad, warnings, progress = [], [], []
     layout = FileLayout(keys=["name"], indexes=["people:number"], prefix=b"city/")
     events = ImportEvents(bad_line=bad.append, warning=warnings.append)
-    assert import_file(client, tmp_path / "cities.csv", layout, events=events) == (3, 1, 1)
-    assert ([row.line for row in bad], len(warnings)) == ([4], 1)
+    with pytest.raises(ImportStopped, match=r"1 bad line not stored \(line 4\); 1 row was replaced") as raised:
+        import_file(client, tmp_path / "cities.csv", layout, events=events)
+    assert (raised.value.counts, [row.line for row in bad], warnings) == ((3, 1, 1, 0), [4], [])
     assert [match.key for match in client.find("people", start=400_000)] == [b"city/Lyon"]
     before = without_versions(list(client.scan(prefix="city/")))
     assert export_file(client, tmp_path / "all.parquet", prefix="city/", on_progress=progress.append) == (2, 2, 2)
@@ -153,6 +161,70 @@ def test_ctrl_c_reaches_a_program(client: Client, tmp_path: Path) -> None:
         export_file(client, tmp_path / "all.csv", on_progress=lambda done: done.records == 50 and interrupt(done))
     assert export_file(client, tmp_path / "all.csv", resume=True).records == 50
     assert len((tmp_path / "all.csv").read_text().splitlines()) == 51
+
+
+@pytest.mark.parametrize("consistent", [True, False])
+def test_an_import_does_not_revive_an_expired_record(client: Client, monkeypatch, consistent: bool) -> None:
+    """An hour passes between the export and the import. The other records keep what is left of their TTLs."""
+    client.batch([Set("token", "", ttl=60), Set("session", "", ttl=7_200), Set("user", "")])
+    export_file(client, file := io.BytesIO(), consistent=consistent)
+    client.delete_range(start="a", end="z")
+    monkeypatch.setattr(loading, "time", SimpleNamespace(time=lambda: time.time() + 3_600))
+    assert import_file(client, io.BytesIO(file.getvalue())) == (2, 0, 0, 1)
+    assert [(each.key, each.ttl_s and round(each.ttl_s / 600)) for each in client.scan()] == [
+        (b"session", 6),
+        (b"user", None),
+    ]
+
+
+def test_an_export_is_a_snapshot_and_keeps_it_while_its_reader_stalls(client: Client, monkeypatch) -> None:
+    """Nothing is read until the lease was renewed twice, and the records are replaced meanwhile."""
+    client.set_many({f"k{number}": "old" for number in range(20)})
+    monkeypatch.setattr(export_pages, "RENEWAL_CHECK_S", 0.01)
+    monkeypatch.setattr(export_pages, "PAGES_IN_FLIGHT_MAX", 1)
+    monkeypatch.setattr(snapshots, "RENEWAL_S", 0.05)
+    keep, renewals = snapshots.LeasedSnapshot.keep, []
+    monkeypatch.setattr(snapshots.LeasedSnapshot, "keep", lambda snapshot: renewals.append(keep(snapshot)))
+
+    def stall(counts: ExportCounts) -> None:
+        if counts.records:
+            client.set_many({f"k{number}": "new" for number in range(20)})
+            before = len(renewals)
+            wait_until(lambda: len(renewals) > before + 1, "the lease is renewed")
+
+    export_file(client, file := io.BytesIO(), on_progress=stall)
+    assert (file.getvalue().count(b"old"), file.getvalue().count(b"new")) == (20, 0)
+
+
+def test_exports_leave_two_snapshots_to_backups(client: Client) -> None:
+    """Also if they begin at once. Another export is told how to do without."""
+    backups = client.admin.backups
+    with ThreadPoolExecutor(4) as threads:
+        attempts = [threads.submit(backups.begin, is_export=True) for _ in range(4)]
+    held = [each.result().instant for each in attempts if not each.exception()]
+    try:
+        assert len(held) == 2
+        with pytest.raises(Conflict, match=r"at most 2 of them for exports.*--no-consistent"):
+            export_file(client, io.BytesIO())
+        assert export_file(client, io.BytesIO(), consistent=False).records == 0
+        held += [backups.begin().instant, backups.begin().instant]
+    finally:
+        for instant in held:
+            backups.end(instant)
+
+
+def test_an_export_that_starts_over_ends_its_earlier_snapshot(client: Client, tmp_path: Path) -> None:
+    """Otherwise the third attempt would be refused."""
+
+    def interrupt(counts: ExportCounts) -> None:
+        if counts.records == 20:
+            raise KeyboardInterrupt
+
+    client.set_many({f"k{number}": "" for number in range(20)})
+    for _ in range(2):
+        with pytest.raises(ExportInterrupted, match="--resume"):
+            export_file(client, tmp_path / "all.csv", on_progress=interrupt)
+    assert export_file(client, tmp_path / "all.csv").records == 20
 
 
 def test_the_mistakes_of_a_program_are_typed_errors(client: Client, tmp_path: Path) -> None:

@@ -80,6 +80,8 @@ def test_a_later_page_is_restored(ringhold: RunCommand, client: Client) -> None:
         ("scan --keys-only -o json", "leave out --keys-only"),
         ("find tag x -o json", "add --values"),
         ("query {} --allow-scan --read-token -o json", "`jq '.records[]'`"),
+        ("query {} --prefix k --allow-scan --field n -o json", "leave out --field"),
+        ("find tag x --field n -o json", "leave out --field"),
         ("txn -o json", "`jq '.results[].record // empty'`"),
         ("watch k0 --present --limit 1 -o json", "`jq '.record // empty'`"),
         ("delete k0 --previous -o json", "`jq '.previous // empty'`"),

@@ -82,20 +82,24 @@ def test_inference_takes_floats_with_all_their_digits(cell, options):
 
 
 @pytest.mark.parametrize(
-    ("later", "options", "stored", "warns"),
+    ("later", "options", "stored"),
     [
-        ("812", {}, "66.740", True),
-        ("812", {"indexes": ["x:number"]}, "66.740", True),
-        ("0.5", {}, "66.740", False),
-        ("1,234.5", {}, "66.740", False),
-        ("812", {"decimal_point": True}, "66.740", False),
-        ("812", {"decimal_comma": True}, "66740", False),
+        ("0.5", {}, "66.740"),
+        ("0.125", {}, "66.740"),
+        ("1,234.5", {}, "66.740"),
+        ("812", {"decimal_point": True}, "66.740"),
+        ("812", {"decimal_comma": True}, "66740"),
     ],
 )
-def test_a_point_that_may_separate_thousands_gets_one_warning(later, options, stored, warns):
+def test_an_option_or_another_cell_shows_what_a_point_is(later, options, stored):
     [record, _], warnings = read(f"id;x\na;66.740\nb;{later}\n", types=["x:number"], **options)
-    assert record.value.decode() == f'{{"id":"a","x":{stored}}}'
-    assert [each.partition(";")[0] for each in warnings] == ["in 'x', 66.740 is stored as a fraction"] * warns
+    assert (record.value.decode(), warnings) == (f'{{"id":"a","x":{stored}}}', [])
+
+
+@pytest.mark.parametrize("option", ["types", "indexes"])
+def test_a_point_that_may_separate_thousands_is_a_bad_line(option):
+    [row, _], _ = read("id;x\na;66.740\nb;812\n", **{option: ["x:number"]})
+    assert row.problem.endswith("for 66.740 add --decimal-point, and for 66740 add --decimal-comma")
 
 
 @pytest.mark.parametrize(
@@ -147,16 +151,6 @@ def test_numeric_columns_without_a_type_get_a_warning():
     assert warning.startswith("the numbers in 'x' are stored as text")
 
 
-def test_only_types_change_the_text_of_a_checkpoint():
-    plain = FileLayout(keys=["id"], types=[], nulls=[]).checked("table.csv").checkpoint_text
-    assert plain == (
-        "FileLayout(form=<Format.CSV: 'csv'>, keys=['id'], indexes=[], encoding=None, prefix=b'', trim=False, "
-        "quotes=None, sheet=None, decimal_comma=False, time_zone=None)"
-    )
-    for options in ({"types": ["x:bool"]}, {"infer_types": True}, {"nulls": [""]}, {"decimal_point": True}):
-        assert FileLayout(keys=["id"], **options).checked("table.csv").checkpoint_text != plain
-
-
 @pytest.mark.parametrize("option", ["types", "indexes"])
 @pytest.mark.parametrize(
     "cell", ["2026-02-01 09.30", "2026-02-01T09:30.5Z", "2026-02-01-05:00", "1701011200000", "20260201101500123"]
@@ -202,7 +196,7 @@ def test_an_ambiguous_comma_needs_an_option_or_proof_from_its_column(option, lat
     if meant is None:
         assert rows[1].problem.endswith("for 66740 add --decimal-point, and for 66.740 add --decimal-comma")
     else:
-        [plain], _ = read(f"id;x\na;{meant}\n", **as_number)
+        [plain], _ = read(f"id;x\na;{meant}\n", **as_number, decimal_point=True)
         assert rows[1].indexes == plain.indexes
         assert option == "indexes" or rows[1].value == plain.value
 

@@ -32,115 +32,114 @@ def rows_at(delimiter: str, text: str) -> list[dict[str, str]]:
     ("name", "delimiter", "text"),
     [
         ("a.tsv", "\t", "freq,unit,geo\tyear\nA,PC,AT\tall\n"),
-        ("a.csv", "\t", "freq,unit,geo\tyear\nA,PC,AT\tall\n"),
         ("a.TSV", "\t", "Name (last, first)\nLee, Ann\n"),
         ("a.tsv", "\t", "name\nLee, Ann\nBob\n"),
-        ("a.tsv", ",", "id,name\n1,Ada\n"),
-        ("a.csv", ";", "Town;Area, km2\nBonn;141,1\nUlm;118,7\n"),
         ("a.csv", ";", "Town;Price, net, EUR\nBonn;4\nUlm;5\n"),
-        ("a.csv", ";", "Name (last,first);Town\nLee,Ann;Ulm\n"),
-        ("a.csv", ";", "City, State, Country;Mayor\nAustin, TX, US;Lee\n"),
-        ("a.csv", ";", "freq,unit,geo;rate\nA,PC,AT;4.5\n"),
-        ("a.csv", ";", "freq,unit;a;b\nA,PC;x;y\n"),
+        ("a.csv", ";", "a;b\n1,5;2,5\n3,5;4,5\n"),
         ("a.csv", "|", "a,b|c\nx|y\n"),
-        ("a.csv", ",", "name,tags;more\nAda,a;b\nBob,c\n"),
-        ("a.csv", ",", "name,lat;lon\nUlm,48.4;9.9\n"),
-        ("a.csv", ",", "id,tags\n1,a;b;c\n2,d;e;f\n"),
         ("a.csv", ",", "id,tags\n1,a;b;c;d;e\n2,f;g;h;i;j\n"),
         ("a.csv", ",", "id,text\n1,a\tb\tc\td\te\n2,f\tg\th\ti\tj\n"),
         ("a.csv", ";", "id;vector\n1;0.1,0.2,0.3,0.4,0.5\n2;0.6,0.7,0.8,0.9,1\n"),
-        ("a.csv", ",", "tags\na;b\nc;d\n"),
         ("a.csv", ",", "score\nNA\n1\n2\n"),
         ("a.csv", ",", '"(0,5]","[5,9)"\n1,2\n'),
-        ("a.csv", ",", 'a;b,"c, d"\nx;y,"z, w"\n'),
+        ("a.csv", ",", '"a;b","c, d"\n"x;y","z, w"\n'),
     ],
 )
-def test_the_extension_and_the_rows_show_the_delimiter(name: str, delimiter: str, text: str) -> None:
+def test_the_extension_or_the_only_table_shows_the_delimiter(name: str, delimiter: str, text: str) -> None:
     """Another delimiter in the header or in the cells is text, and causes no warning."""
-    assert read(name, text) == (rows_at(delimiter, text), "")
-
-
-def test_bad_lines_and_titles_do_not_change_the_delimiter() -> None:
-    """A short row is reported although the commas fit it, and a title with commas is no header."""
-    rows, _ = read("a.csv", "freq,unit;a;b\nA,PC;x;y\nA,PC;x\n")
-    assert rows == [{"freq,unit": "A,PC", "a": "x", "b": "y"}, "2 cells, but the header has 3"]
-    table = "town;year;people\nUlm;2024;5\n"
-    assert read("a.csv", f"People by town, age, sex, year\n{table}")[0] == rows_at(";", table)
-
-
-@pytest.mark.parametrize("title", ["Towns, 2024", "Towns,2024"])
-def test_a_title_that_fits_the_rows_stays_a_title(title: str) -> None:
-    """The names above the numbers show the header."""
-    table = "town;a;b;c;area,km2\nUlm;1;2;3;118,7\nBonn;4;5;6;141,1\n"
-    assert read("a.csv", f"{title}\n{table}")[0] == rows_at(";", table)
+    assert read(name, text, header_line=1) == (rows_at(delimiter, text), "")
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "options", "warning"),
+    "text",
     [
-        ("a.csv", "Report\ntown;people\nUlm;5\n", {}, "line 1 is taken as the header, but line 2 looks like one"),
-        ("a.csv", "Towns, big\ntown,people\nUlm,5\n", {}, "line 1 is taken as the header, but line 2 looks like one"),
-        ("a.csv", "Name (last, first)\nLee, Ann\n", {}, "also between 'Name (last', 'first)'"),
-        ("a.csv", "City, State|n\nAustin, TX|5\nReno, NV\n", {}, "if that is wrong, add --delimiter '|'"),
-        ("a.tsv", "freq,geo,unit\tx\ty\nA,AT,PC\t1\n", {}, "although its header has tabs"),
-        ("a.tsv", "freq,geo\tyear\nA,AT\t1\n", {"keys": ["freq"]}, "although its header has tabs"),
-        ("a.csv", "Bonn;141,1;x\n", {"columns": ["a", "b"]}, "3 cells between ';', but --columns has 2"),
+        "freq,unit,geo\tyear\nA,PC,AT\tall\n",
+        "Town;Area, km2\nBonn;141,1\nUlm;118,7\n",
+        "Name (last,first);Town\nLee,Ann;Ulm\n",
+        "a,b,c;d\nw,x,y;z\n",
+        "freq,unit;a;b\nA,PC;x;y\nA,PC;x\n",
+        "id,\tname\n1,\tAda\n",
     ],
 )
-def test_evidence_against_the_reading_has_a_warning(name: str, text: str, options: Any, warning: str) -> None:
-    """All rows fit, so no bad line would show the mistake."""
-    assert warning in read(name, text, **options)[1]
+def test_two_tables_are_refused_however_likely_one_is(text: str) -> None:
+    """Also if one of them has a bad line."""
+    with pytest.raises(RowError, match="the delimiter is ambiguous: add --delimiter ',' for"):
+        read("a.csv", text)
 
 
-def test_tabs_that_align_cells_are_no_delimiter() -> None:
-    """They follow each comma."""
-    assert read("a.csv", "id,\tname\n1,\tAda\n", trim=True)[0] == [{"id": "1", "name": "Ada"}]
-
-
-def test_an_ambiguous_file_is_refused() -> None:
-    """The error names both readings. `--delimiter`, a `sep=` line and a required column each choose one."""
+def test_an_option_a_line_or_a_name_decides() -> None:
+    """The error names both readings."""
     text = "a,b;c\nx,y;z\n"
     with pytest.raises(RowError, match="add --delimiter ',' for 'a', 'b;c' or --delimiter ';' for 'a,b', 'c'"):
         read("a.csv", text)
     for delimiter, key in ((",", "a"), (";", "c")):
         expected = (rows_at(delimiter, text), "")
-        assert read("a.csv", text, delimiter=delimiter) == expected
-        assert read("a.csv", f"sep={delimiter}\n{text}") == expected
-        assert read("a.csv", f"sep=|\n{text}", delimiter=delimiter) == expected
+        assert read("a.csv", text, delimiter=delimiter, header_line=1) == expected
+        assert read("a.csv", f"sep={delimiter}\n{text}", header_line=2) == expected
+        assert read("a.csv", f"sep=|\n{text}", delimiter=delimiter, header_line=2) == expected
         assert read("a.csv", text, keys=[key]) == expected
 
 
+def test_tabs_decide_in_a_tsv_file_that_has_some() -> None:
+    """In one without, a required name shows another delimiter."""
+    with pytest.raises(RowError, match="no field 'freq'"):
+        read("a.tsv", "freq,geo\tyear\nA,AT\t1\n", keys=["freq"])
+    assert read("a.tsv", "id,name\n1,Ada\n", keys=["id"]) == ([{"id": "1", "name": "Ada"}], "")
+
+
+def test_a_delimiter_that_gives_no_table_is_refused() -> None:
+    """A single column is read with a delimiter that does not occur."""
+    text = "tags\na;b\nc;d\n"
+    with pytest.raises(RowError, match="if the file has one column, give a --delimiter that does not occur"):
+        read("a.csv", text, header_line=1)
+    assert read("a.csv", text, header_line=1, delimiter="|") == (rows_at("|", text), "")
+
+
+@pytest.mark.parametrize("title", ["", "People by town, age, sex, year\n", "Report;;\n\n"])
+def test_names_above_numbers_show_the_header(title: str) -> None:
+    """Titles, missing values and decimal commas do not hide it."""
+    table = "town;area;share\nUlm;118,7;0,5\nBonn;NA;0,25\n"
+    assert read("a.csv", title + table, **({"delimiter": ";"} if "," in title else {}))[0] == rows_at(";", table)
+
+
 @pytest.mark.parametrize(
-    ("text", "options", "warns"),
+    ("text", "options"),
     [
-        ("1,Lyon,522250\n2,Nice,348085\n", {"keys": ["1"]}, True),
-        ("0,Lyon\n1,Nice\n", {"keys": ["0"]}, True),
-        ("Lyon,2\nNice,5\n", {"keys": ["2"]}, True),
-        ("Lyon,3\nNice,5\n", {"keys": ["3"]}, False),
-        ("1,Lyon\n2,Nice\n", {"keys": ["1"], "columns": ["1", "2"]}, False),
-        ("town,2020,2021\nLyon,5,6\n", {"keys": ["town"], "indexes": ["2020"]}, False),
-        ("town,2020,2021\nLyon,5,6\n", {"keys": ["2020"]}, False),
-        ("town,1,2\nLyon,5,6\n", {"keys": ["town", "1"]}, False),
+        ("2026-01-01,3.5\n2026-01-02,4.5\n", {}),
+        ("Ann,Ulm\nBob,Rom\n", {}),
+        ("Ann,NA\nBob,5\n", {}),
+        ("Ann,absent\nBob,5\n", {"nulls": ["absent"]}),
+        ("Ann,Ulm\n", {}),
+        ("Towns, big\ntown,people\nUlm,5\n", {}),
+        ("1,Lyon,522250\n2,Nice,348085\n", {"keys": ["1"]}),
     ],
 )
-def test_a_column_number_as_the_key_does_not_prove_a_header(text, options, warns) -> None:
-    """A first row that happens to contain that number gets the warning, and other numeric names get none."""
-    assert ("if it is a row, it is not imported" in read("a.csv", text, **options)[1]) == warns
+def test_a_first_line_that_may_be_a_row_is_refused(text: str, options: dict[str, Any]) -> None:
+    """In CSV and in a sheet. Both options that the error names work."""
+    with pytest.raises(RowError, match=r"line 1 may be the header or a row .* --header-line .* --columns"):
+        read("a.csv", text, **options)
+    rows = list(csv.reader(StringIO(text)))
+    assert len(read("a.csv", text, header_line=1, **options)[0]) == len(rows) - 1
+    assert len(read("a.csv", text, columns=list("123")[: len(rows[0])], **options)[0]) == len(rows)
+    book, options = workbook({"S": rows}), {"number_rows": "keys" not in options, **options}
+    with pytest.raises(RowError, match="line 1 may be the header or a row"):
+        read_table(book, FileLayout(Format.XLSX, **options))
+    assert len(read_table(book, FileLayout(Format.XLSX, header_line=1, **options))[0]) == len(rows) - 1
 
 
-def test_spaces_between_numbers_decide_nothing() -> None:
-    """They may pad the cells of a file with commas, or belong to the coordinates in one with semicolons."""
-    with pytest.raises(RowError, match="ambiguous"):
-        read("a.csv", "a, b;c\n840, 5.1;7.2\n")
+def test_a_name_in_an_option_shows_the_header() -> None:
+    """Also a number, unless it may be meant as the position of a column."""
+    assert len(read("a.csv", "town,2020,2021\nLyon,5,6\n", keys=["2020"])[0]) == 1
+    assert len(read("a.csv", "name,town\nAnn,Ulm\n", types=["town:text"])[0]) == 1
 
 
-def test_a_choice_by_the_number_of_columns_has_a_warning() -> None:
-    """The file is read at its commas, and the warning names the other delimiter."""
-    text = "a,b,c;d\nw,x,y;z\n"
-    assert read("a.csv", text) == (
-        rows_at(",", text),
-        "the delimiter is taken to be ','; if that is wrong, add --delimiter ';'",
-    )
+def test_the_lines_above_a_given_header_are_not_read() -> None:
+    """They need not be valid CSV. The header must be in that very line."""
+    text = '"Big" towns, 2024\n\ntown;land\nUlm;DE\n'
+    assert read("a.csv", text, header_line=3) == ([{"town": "Ulm", "land": "DE"}], "")
+    for line in (2, 9):
+        with pytest.raises(RowError, match=f"--header-line is {line}, but that line has no names"):
+            read("a.csv", text, header_line=line)
 
 
 @pytest.mark.parametrize("count", [SAMPLE_LINES_MAX - 1, SAMPLE_LINES_MAX + 1])
@@ -154,16 +153,17 @@ def test_the_sampled_lines_are_imported_once(count: int) -> None:
 @pytest.mark.parametrize(("given", "delimiter"), [("tab", "\t"), ("\\t", "\t"), ("\x01", "\x01"), (" ", "   ")])
 def test_any_character_can_be_the_delimiter(given: str, delimiter: str) -> None:
     """A tab has two names, and several spaces count as one."""
-    assert read("a.csv", f"a,b{delimiter}c\n1,2{delimiter}3\n", delimiter=given) == ([{"a,b": "1,2", "c": "3"}], "")
+    assert read("a.csv", f"a,b{delimiter}c\n1,2{delimiter}3\n", delimiter=given, header_line=1) == (
+        [{"a,b": "1,2", "c": "3"}],
+        "",
+    )
 
 
 @pytest.mark.parametrize(
     ("name", "text"),
     [
         ("a.csv", 'Bonn,"141,1"\nUlm,"118,7"\n'),
-        ("a.csv", "Bonn;141,1\nUlm;118,7\n"),
         ("a.csv", "\ufeffsep=;\r\n\r\nBonn;141,1\r\nUlm;118,7\r\n"),
-        ("a.csv", "Bonn; 141,1\nUlm; 118,7\n"),
         ("a.tsv", "Bonn\t141,1\nUlm\t118,7\n"),
     ],
 )
@@ -175,10 +175,10 @@ def test_a_file_without_a_header_keeps_its_first_row(name: str, text: str) -> No
 
 
 def test_given_columns_must_fit_the_file() -> None:
-    """Too few or too many names make bad lines, and a line with the same names is a header."""
-    assert read("a.csv", "1;2;3\n", columns=["a", "b"])[0] == ["3 cells, but --columns has 2"]
-    assert read("a.csv", "1,2,3\n", columns=["a"])[0] == ["3 cells, but --columns has 1"]
-    assert read("a.csv", "1,2\n", columns=["a", "b", "c"])[0] == ["2 cells, but --columns has 3"]
+    """Too few or too many names are refused or make bad lines, and a line with the same names is a header."""
+    for columns in (["a"], ["a", "b"], ["a", "b", "c", "d"]):
+        with pytest.raises(RowError, match=f"the {len(columns)} cells? of --columns: add --delimiter ';' for '1', '2'"):
+            read("a.csv", "1;2;3\n", columns=columns)
     assert read("a.tsv", "Bonn\t141,1\tx\n", columns=["a", "b"])[0] == ["3 cells, but --columns has 2"]
     assert read("a.csv", "1,x;y;z\n", columns=iter("ab")) == ([{"a": "1", "b": "x;y;z"}], "")
     assert read("a.csv", "a,b\n1,2\n", columns=["a", "b"])[0] == [{"a": "1", "b": "2"}]
@@ -204,6 +204,9 @@ def test_a_sheet_without_a_header_keeps_its_first_row() -> None:
         ("a.csv", {"delimiter": '"'}, "neither a quote"),
         ("-", {"delimiter": ";"}, "--delimiter is for CSV.*add --format csv"),
         ("a.json", {"columns": ["a"]}, "--columns is for CSV"),
+        ("a.json", {"header_line": 1}, "--header-line is for CSV"),
+        ("a.csv", {"header_line": 0}, "from 1"),
+        ("a.csv", {"header_line": 1, "columns": ["a"]}, "without a header"),
         ("a.csv", {"columns": "a,b"}, "a list of names"),
         ("a.csv", {"columns": {"a", "b"}}, "a list of names"),
         ("a.csv", {"columns": ["a", ""]}, "an empty name"),
@@ -214,13 +217,3 @@ def test_invalid_options_are_refused(name: str, options: dict[str, Any], problem
     """Before the file is read."""
     with pytest.raises(InvalidOptions, match=problem):
         FileLayout(number_rows=True, **options).checked(name)
-
-
-def test_the_options_are_part_of_a_checkpoint_only_if_given() -> None:
-    """An import that an earlier release has begun can be resumed, but not with another delimiter or other columns."""
-    plain, *others = (
-        FileLayout(keys=["a"], **options).checked("a.csv").checkpoint_text
-        for options in ({}, {"delimiter": ";"}, {"columns": ["a"]})
-    )
-    assert plain.endswith("time_zone=None)")
-    assert len({plain, *others}) == 3

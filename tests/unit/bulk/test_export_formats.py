@@ -19,7 +19,7 @@ from ringhold import Record
 from ringhold.api.bulk import parquet, parquet_cells, parquet_sizes
 from ringhold.api.bulk.formats import EXPORT_FORMATS, Format
 from ringhold.api.bulk.layout import FileLayout
-from ringhold.api.bulk.record_fields import json_lines_for_terminal
+from ringhold.api.bulk.record_fields import ExportPage, json_lines_for_terminal
 from ringhold.api.bulk.rows import BadRow, ImportWarnings, NewRecord, RowError
 from ringhold.api.client import encode_index_value
 
@@ -57,20 +57,20 @@ def test_examples_of_the_guide(form: Format) -> None:
         Record(b"user:1", b"Ada", 1, 1, {"city": [b"London"], "age": [encode_index_value(36)]}, ttl_s=59.5),
         Record(b"photo", b"\xff\xd8\xff", 1, 1),
     ]
-    content = exported(records, form).decode().replace("\r\n", "\n")
+    content = exported(records, form, 1_769_860_800_000).decode().replace("\r\n", "\n")
     assert f"\n{content}```" in (Path(__file__).parents[3] / "docs/reference/files.md").read_text()
 
 
 def test_a_terminal_gets_no_control_characters() -> None:
     """The JSON has the same meaning."""
-    line = json_lines_for_terminal([Record("\x1b\x9b\u202eé".encode(), b"", 1, 1)])
+    line = json_lines_for_terminal(ExportPage([Record("\x1b\x9b\u202eé".encode(), b"", 1, 1)], 0))
     assert line.decode() == '{"key":"\\u001b\\u009b\\u202eé","value":""}\n'
 
 
 def test_csv_has_no_control_characters() -> None:
     """Except for tabs and line feeds."""
     content = exported([Record(b"\x1b", b"a\tb\nc", 1, 1, {"n": ["\x9b".encode()]})], Format.CSV)
-    assert content.partition(b"\r\n")[2] == b'Gw==,"a\tb\nc","{""n"":[""\\u009b""]}",,key\r\n'
+    assert content.partition(b"\r\n")[2] == b'Gw==,"a\tb\nc","{""n"":[""\\u009b""]}",,key,\r\n'
 
 
 @pytest.mark.parametrize(
@@ -90,7 +90,7 @@ def test_no_cell_is_a_formula(text: str) -> None:
 def test_other_cells_and_earlier_exports_are_unchanged() -> None:
     """A number with a sign is no formula. Earlier releases wrote formulas and Base64 as they are."""
     records = [Record(b"-5", b'{"a": [1,-2], "b": "c=d"}', 1, 1)]
-    assert exported(records, Format.CSV).endswith(b'\n-5,"{""a"": [1,-2], ""b"": ""c=d""}",,,\r\n')
+    assert exported(records, Format.CSV).endswith(b'\n-5,"{""a"": [1,-2], ""b"": ""c=d""}",,,,\r\n')
     earlier = b"key,value,indexes,ttl_s,base64\r\n=1+1,'=2,,,\r\n'k,+AA=,,,value\r\n"
     assert imported(earlier, FileLayout(Format.CSV)) == [
         NewRecord(2, b"=1+1", b"'=2", {}),
@@ -115,6 +115,9 @@ def test_the_output_of_get_can_be_imported() -> None:
         ({"ttl_s": 0}, "'ttl_s' is not a number of seconds"),
         ({"ttl_s": 10**400}, "'ttl_s' is not a number of seconds"),
         ({"ttl_s": True}, "'ttl_s' is not a number of seconds"),
+        ({"expires_at": "2026-01-31T12:00:00"}, "'expires_at' is not a time with a zone"),
+        ({"expires_at": 5}, "'expires_at' is not a time with a zone"),
+        ({"projected": True}, "leave out --field"),
         ({"indexes": ["a"]}, "'indexes' is not an object"),
         ({"indexes": {"n": [5]}}, "neither text nor an object like"),
         ({"indexes": {"n": [{"date": "soon"}]}}, "'soon' is not a date"),
@@ -142,6 +145,25 @@ def test_invalid_cells_are_bad_lines() -> None:
 def parquet_of(table: object, **options: object) -> bytes:
     pq.write_table(table, file := BytesIO(), **options)
     return file.getvalue()
+
+
+def test_an_export_without_expiry_times_keeps_its_ttls() -> None:
+    """Earlier releases wrote only the remaining time, in each format."""
+    for form, content in (
+        (Format.JSONL, b'{"key":"k","value":"v","ttl_s":5.0}\n'),
+        (Format.CSV, b"key,value,indexes,ttl_s,base64\r\nk,v,,5.0,\r\n"),
+        (Format.PARQUET, parquet_of(pa.table({"key": [b"k"], "value": [b"v"], "indexes": [[]], "ttl_s": [5.0]}))),
+    ):
+        (record,) = imported(content, FileLayout(form))
+        assert (record.key, record.value, record.ttl_at(2e9)) == (b"k", b"v", 5)
+
+
+def test_a_record_gets_the_time_that_it_has_left() -> None:
+    """But no more than it had, whatever the clocks say."""
+    (record,) = imported(
+        exported([Record(b"k", b"v", 1, 1, ttl_s=60)], Format.JSONL, 100_000), FileLayout(Format.JSONL)
+    )
+    assert [record.ttl_at(now_s) for now_s in (0, 100, 150, 159.9999, 160, 500)] == [60, 60, 10, 0, 0, 0]
 
 
 def test_any_parquet_table_is_imported_as_json() -> None:

@@ -232,13 +232,34 @@ def test_quotes_that_are_text() -> None:
     assert names_in(swallowing, Quotes.NONE) == (['"Heroes', "Low", 'Lodger"'], "")
     assert names_in(swallowing, Quotes.DOUBLE) == (["Heroes\n2\tLow\n3\tLodger"], "")
     assert "up to 4, which look like rows; if quotes are part of" in names_in(swallowing, None)[0][0]
-    assert "--quotes none" in names_in(swallowing.replace("\t", ","), None)[1]
+    assert "--quotes none" in names_in(swallowing.replace("\t", ","), None)[0][0]
     plain = 'id\tname\n1\t27" wide\n2\t"Best" lamp\n3\t"quoted"\n'
     assert names_in(plain, Quotes.NONE) == (['27" wide', '"Best" lamp', '"quoted"'], "")
-    names, warnings = names_in(plain, None)
-    assert "--quotes none" in names[1]
-    assert warnings.startswith("line 4: the quotes around a cell are removed")
+    assert ["--quotes none" in name for name in names_in(plain, None)[0]] == [False, True, True]
     assert names_in('id\tname\n1\t"say ""a\nb"""\n', None) == (['say "a\nb"'], "")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        'id,name\n1,"ab\n2,cd"\n',
+        'id,name\n1,"ab\n\n2,c,d\n3,ef"\n',
+        'id,a,name\n1,"x, y","ab\n2,z,cd"\n',
+        'id\n"1\n2\n3"\n',
+    ],
+)
+def test_rows_that_stray_quotes_may_have_joined_are_a_bad_line(text: str) -> None:
+    """With `--quotes double` they are one row."""
+    (problem,), _ = read_table(text.encode(), CSV)
+    assert "which look like rows" in problem
+    (row,), _ = read_table(text.encode(), FileLayout(Format.CSV, ["id"], quotes=Quotes.DOUBLE))
+    assert isinstance(row, dict)
+
+
+def test_a_stray_quote_does_not_join_a_row_to_the_header() -> None:
+    """The row would become part of a name."""
+    with pytest.raises(RowError, match="the header is line 1, and quotes join it with the lines up to 2"):
+        imported(b'id,"name\n1,Ada"\n2,Bob\n', CSV)
 
 
 def test_quotes_as_spark_writes_them() -> None:

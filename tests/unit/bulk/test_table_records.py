@@ -11,7 +11,7 @@ from support.exports import imported, read_table
 
 from ringhold.api.bulk.formats import Format
 from ringhold.api.bulk.layout import FileLayout
-from ringhold.api.bulk.rows import BadRow, NewRecord
+from ringhold.api.bulk.rows import BadRow, NewRecord, RowError
 from ringhold.api.client import encode_index_value
 
 
@@ -65,9 +65,9 @@ def test_json_of_another_shape_gets_advice(fields: dict[str, Any], advice: str) 
 
 
 def test_indexes() -> None:
-    """A scalar gives one index value, a list its distinct items. Null and missing fields give none."""
+    """A scalar gives one index value, a list its distinct items. Null fields give none."""
     fields = {"id": 1, "a": "x", "b": ["x", 2, "x", None, True], "c": None, "e": [], "f": ""}
-    found = record(fields, "a", "b", "c", "d", "e", "f")
+    found = record(fields, "a", "b:text", "c", "c.d", "e", "f")
     assert found.indexes == {"a": [b"x"], "b": [b"x", b"2", b"true"], "f": [b""]}
     assert found.size == 1 + len(found.value) + (1 + 1) + (1 + 1 + 1 + 1 + 1 + 4) + 1
 
@@ -87,14 +87,14 @@ def test_bad_index() -> None:
 def test_dotted_paths() -> None:
     """They lead through objects and lists."""
     fields = {"_id": {"$oid": "65a1"}, "home": {"city": "Paris"}, "items": [{"sku": "A"}, {}, {"sku": "B"}]}
-    found = record(fields, "home.city", "items.sku", "items.0.sku", "home.city.x", keys=("_id.$oid",))
+    found = record(fields, "home.city", "items.sku", "items.0.sku", keys=("_id.$oid",))
     assert found.key == b"65a1"
     assert found.indexes == {"home.city": [b"Paris"], "items.sku": [b"A", b"B"], "items.0.sku": [b"A"]}
 
 
 def test_a_name_with_a_dot_or_a_colon_keeps_its_meaning() -> None:
     """A field of exactly that name goes before a path and before a type."""
-    fields = {"a.b": "flat", "a": {"b": "nested"}, "dc:date": "soon", "dc": "2026-01-31", "x:y": 1}
+    fields = {"a.b": "flat", "a": {"b": "nested"}, "dc:date": "soon", "dc": "2026-01-31", "x:y": "1"}
     found = record(fields, "a.b", "dc:date", "x:y", keys=("a.b",))
     assert (found.key, found.indexes) == (b"flat", {"a.b": [b"flat"], "dc:date": [b"soon"], "x:y": [b"1"]})
     (found,) = imported(b"a.b,dc:date\nk,soon\n", FileLayout(Format.CSV, ["a.b"], ["dc:date"]))
@@ -145,13 +145,11 @@ def test_a_value_of_another_type_is_a_bad_line(kind: str, content: Any, options:
 @pytest.mark.parametrize(
     ("text", "index", "warning"),
     [
-        ('{"id": 1, "n": 9.5}\n{"id": 2, "n": "none"}', "n", "the numbers in 'n' are indexed as text"),
         ("id,n\n1,9.5\n2,\n3,100", "n", "the numbers in 'n' are indexed as text"),
         ("id,n\n1,9.5", "n:text", ""),
         ("id,n\n1,75001\n2,01234", "n", ""),
-        ("id;n\n1;1.234\n2;999", "n:number", "in 'n', 1.234 is indexed as a fraction"),
         ("id;n\n1;1.234\n2;0.5", "n:number", ""),
-        ('{"id": 1, "city": "Rome"}', "citty", "no row has a value for 'citty' (did you mean 'city'?)"),
+        ('{"id": 1, "city": null}', "city", "no row has a value for 'city'"),
         ('{"id": 1, "n": "a"}\n{"id": 2}', "n", ""),
         ('{"id": 2.0, "n": "a"}', "n", "line 1: the key field 'id' has 2.0, read as 2"),
         ("id,n\n1,a\n2,b\u00a0\n3,c ", "n", "line 3: 'n' has spaces in 'b\\xa0'; --trim removes them"),
@@ -162,6 +160,19 @@ def test_likely_mistakes_give_one_warning(text: str, index: str, warning: str) -
     _, warnings = read_table(text.encode(), FileLayout(Format.JSON if "{" in text else Format.CSV, ["id"], [index]))
     assert warnings.startswith(warning)
     assert len(warnings.splitlines()) == bool(warning)
+
+
+def test_a_number_is_indexed_as_text_only_on_request() -> None:
+    """Otherwise a query for the number would miss it."""
+    assert "write --index n:number, or n:text" in record({"id": 1, "n": 9.5}, "n").problem
+    assert record({"id": 1, "n": 9.5}, "n:text").indexes == {"n": [b"9.5"]}
+
+
+@pytest.mark.parametrize("index", ["citty", "home.citty", "city.name"])
+def test_an_index_on_a_field_that_no_row_has_is_refused(index: str) -> None:
+    """It would find nothing."""
+    with pytest.raises(RowError, match=f"no row has the field '{index}'"):
+        record({"id": 1, "city": "Rome", "home": {"city": "Rome"}}, index)
 
 
 def test_trimming() -> None:

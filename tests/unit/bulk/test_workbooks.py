@@ -53,7 +53,9 @@ def test_a_table_anywhere_in_a_sheet() -> None:
 def test_the_sheet_is_chosen_by_its_header_or_its_name() -> None:
     """No sheet with rows to import is left out silently."""
     content = workbook({"Notes": [["Read me"]], "Empty": [], "A": [["id"], [1]], "B": [["id"], [2]]})
-    assert read_table(content, XLSX) == ([{"id": 1}], "only the sheet 'A' is imported; for 'B', add --sheet")
+    with pytest.raises(RowError, match="the sheets 'A', 'B' have rows to import: name one with --sheet"):
+        imported(content, XLSX)
+    assert read_table(workbook({"Notes": [["Read me"]], "A": [["id"], [1]]}), XLSX) == ([{"id": 1}], "")
     assert read_table(content, FileLayout(Format.XLSX, ["id"], sheet="B")) == ([{"id": 2}], "")
     with pytest.raises(RowError, match="no sheet 'C'; its sheets are 'Notes', 'Empty', 'A', 'B'"):
         imported(content, FileLayout(Format.XLSX, ["id"], sheet="C"))

@@ -1,4 +1,4 @@
-"""`ringhold export` against a fake cluster: files, selections, failures and `--resume`."""
+"""`ringhold export --no-consistent` against a fake cluster: files, selections, failures and `--resume`."""
 
 import fcntl
 import json
@@ -39,9 +39,10 @@ def cluster() -> Iterator[FakeCluster]:
 def ringhold(
     cluster: FakeCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> RunCommand:
-    """Runs commands in an empty folder."""
+    """Runs commands in an empty folder. The fake cluster has no snapshots."""
     monkeypatch.chdir(tmp_path)
-    return command_runner(cluster, monkeypatch, capsysbinary)
+    run = command_runner(cluster, monkeypatch, capsysbinary)
+    return lambda *words, **more: run(*words, *(["--no-consistent"] if words[0] == "export" else []), **more)
 
 
 @contextmanager
@@ -82,6 +83,16 @@ def test_each_partition_is_read_from_its_leader(ringhold: RunCommand, cluster: F
     assert asked == {partition: cluster.nodes[node].address for partition, node in cluster.leaders.items()}
 
 
+@pytest.mark.parametrize("form", FORMATS)
+def test_only_its_owner_can_read_an_export(ringhold: RunCommand, form: str) -> None:
+    """Also if an earlier export has left files that everybody can read."""
+    for name in (f"left.{form}.partial", f"left.{form}.partial.new"):
+        Path(name).touch()
+        Path(name).chmod(0o644)
+    for file in (Path(f"new.{form}"), Path(f"left.{form}")):
+        assert (ringhold("export", str(file)).code, file.stat().st_mode & 0o777) == (0, 0o600)
+
+
 def test_selections(ringhold: RunCommand) -> None:
     """A prefix or a range, whose end is excluded. Stdout has only the records."""
     assert keys_in(ringhold("export", "-", "--prefix", "k01").out) == KEYS[10:20]
@@ -105,12 +116,12 @@ def test_streams_and_empty_exports_can_be_imported(ringhold: RunCommand, form: s
 def test_a_failed_export_keeps_the_old_file_and_is_resumed(
     ringhold: RunCommand, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
-    """It continues within a partition, drops what was written after the checkpoint, and keeps the file's mode."""
+    """It continues within a partition, drops what was written after the checkpoint, and makes the file private."""
     monkeypatch.setattr(export_pages, "PAGE_RECORDS", 5)
     monkeypatch.setattr(exporting, "CHECKPOINT_INTERVAL_BYTES", 1)
     file = Path(f"all.{form}")
     file.write_text("old")
-    file.chmod(0o600)
+    file.chmod(0o644)
     with failing_partition(cluster, DENIED, after_pages=2):
         ended = ringhold("export", str(file))
     assert ended.err == "ringhold: not allowed; the export is unfinished: add --resume to continue it\n"
@@ -130,7 +141,7 @@ def test_a_failed_export_keeps_the_old_file_and_is_resumed(
 @pytest.mark.parametrize(("stop", "code"), [(signal.SIGINT, -signal.SIGINT), (signal.SIGKILL, -signal.SIGKILL)])
 def test_an_interrupted_export_is_resumed(ringhold: RunCommand, cluster: FakeCluster, stop: int, code: int) -> None:
     """Until then there is no file of its name."""
-    command = [sys.executable, "-m", "ringhold", "export", "all.csv", "--timeout", "60"]
+    command = [sys.executable, "-m", "ringhold", "export", "all.csv", "--no-consistent", "--timeout", "60"]
     with failing_partition(cluster, MISSING, after_pages=0), subprocess.Popen(command) as process:
         wait_until(Path("all.csv.export-state").exists, "there is a checkpoint")
         process.send_signal(stop)

@@ -18,7 +18,9 @@ from support.exports import workbook
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
-from ringhold.api.bulk import loading, repeated_keys
+from ringhold import Client
+from ringhold.api.bulk import ImportEvents, ImportStop, ImportStopped, import_file, loading, repeated_keys
+from ringhold.api.bulk import importing as importing_module
 from ringhold.api.bulk.importing import BadLines, load_records, partial_result_text
 from ringhold.api.bulk.loading import Loader, line_ranges
 from ringhold.api.bulk.rows import NewRecord
@@ -50,8 +52,9 @@ def test_import(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> N
     file.write_text('{"id": "a", "tags": ["x", "y"]}\nnonsense\n{"id": 2}\n{"no": "id"}\n')
     ended = ringhold("import", str(file), "--key", "id", "--index", "tags", "-o", "json")
     assert ended.code == 1
-    assert json.loads(ended.out) == {"imported": 2, "bad_lines": 2, "replaced": 0}
-    assert [line.split(":")[0] for line in ended.err.splitlines()] == ["line 2", "line 4"]
+    assert json.loads(ended.out) == {"imported": 2, "bad_lines": 2, "replaced": 0, "expired": 0}
+    assert [line.split(":")[0] for line in ended.err.splitlines()] == ["line 2", "line 4", "ringhold"]
+    assert "2 bad lines not stored (lines 2, 4)" in ended.err
     assert cluster.store.rows[b"a"].value == b'{"id": "a", "tags": ["x", "y"]}'
     assert [entry.value for entry in cluster.store.rows[b"a"].indexes] == [b"x", b"y"]
     assert sorted(cluster.store.rows) == [b"2", b"a"]
@@ -111,7 +114,8 @@ def test_import_of_a_rejected_record(ringhold: RunCommand, cluster: FakeCluster,
     ended = ringhold("import", str(file), "--key", "id", "-o", "plain")
     (stored,) = cluster.store.rows
     refused_line = {b"1": 2, b"2": 1}[stored]  # the two batches are sent at the same time
-    assert ended == CommandResult(1, b"1\n", f"line {refused_line}: no such name\n")
+    summary = f"ringhold: 1 bad line not stored (line {refused_line}); it is safe to repeat the import\n"
+    assert ended == CommandResult(1, b"1\n", f"line {refused_line}: no such name\n{summary}")
 
 
 @pytest.mark.long
@@ -163,7 +167,8 @@ def test_the_last_row_of_a_key_wins(
     cluster.faults = [Fault("Batch", times=3, error=error)]
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"id": {number % 11}, "n": {number}}}\n' for number in range(1_001)))
-    assert ringhold("import", str(file), "--key", "id").out == b"imported 1001 rows as 11 records, 0 bad lines\n"
+    ended = ringhold("import", str(file), "--key", "id", "--allow-repeated-keys")
+    assert ended == CommandResult(0, b"imported 1001 rows as 11 records, 0 bad lines\n", "")
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
     assert stored == {number % 11: number for number in range(1_001)}
 
@@ -174,7 +179,7 @@ class FailingClient:
     def __init__(self, errors: dict[bytes, RingholdError]) -> None:
         self._errors = errors
 
-    def batch(self, operations: list[Any]) -> list[object]:
+    def batch(self, operations: list[Any], **_: object) -> list[object]:
         return [self._errors.get(operation.key, 1) for operation in operations]
 
     def resolve(self, _: RingholdError) -> None:
@@ -190,7 +195,7 @@ def test_an_early_end_accounts_for_every_line(monkeypatch: pytest.MonkeyPatch) -
     records = (NewRecord(line, b"%d" % line, b"", {}) for line in range(1, 10_001))
     complete: list[int] = []
     with Loader(
-        client=client, leaders=[None], on_rejected=lambda row: None, on_complete=lambda line, _: complete.append(line)
+        client=client, leaders=[None], on_rejected=lambda row: None, on_complete=lambda line, *_: complete.append(line)
     ) as loader:
         line = load_records(records, loader, BadLines(20, print), lambda _: None)
         text = partial_result_text(loader, line)
@@ -368,7 +373,7 @@ def test_hostile_files_end_with_counts(ringhold: RunCommand, cluster: FakeCluste
     (tmp_path / name).write_bytes(content)
     ended = ringhold("import", str(tmp_path / name), "--key", "id")
     assert (ended.code, ended.out) == (1, b"imported %s, 1 bad line\n" % (b"2 records" if stored == 2 else b"1 record"))
-    assert re.fullmatch(rf"line \d: .{{0,30}}{problem}.{{0,60}}\n", ended.err)
+    assert re.fullmatch(rf"line \d: .{{0,30}}{problem}.{{0,60}}\nringhold: 1 bad line not stored.*\n", ended.err)
     assert len(cluster.store.rows) == stored
 
 
@@ -455,30 +460,56 @@ def test_an_import_does_not_need_its_checkpoint(ringhold: RunCommand, cluster: F
     assert (ended.code, ended.err.count("--resume will not work"), len(cluster.store.rows)) == (0, 1, 1_600)
 
 
-def test_replaced_rows_are_reported(ringhold: RunCommand, cluster: FakeCluster) -> None:
-    """A further --key keeps them apart, and a --prefix keeps tables apart."""
-    command, table = ("import", "-", "--format", "csv", "--key", "name"), b"name,land\nParis,FR\nLyon,FR\nParis,US\n"
-    warning = "warning: 1 row was replaced by a later one with the same key, such as 'Paris'\n"
-    assert ringhold(*command, stdin=table) == CommandResult(0, b"imported 3 rows as 2 records, 0 bad lines\n", warning)
-    assert json.loads(ringhold(*command, "-o", "json", stdin=table).out)["replaced"] == 1
-    ended = ringhold(*command, "--key", "land", "--prefix", "city/", stdin=table)
-    assert ended == CommandResult(0, b"imported 3 records, 0 bad lines\n", "")
+def test_repeated_keys_fail_unless_they_are_allowed(ringhold: RunCommand, cluster: FakeCluster) -> None:
+    """Each way out that the error names works."""
+    command, table = ("import", "-", "--format", "csv"), b"name,land,n\nParis,FR,1\nLyon,FR,2\nParis,US,3\n"
+    ended = ringhold(*command, "--key", "name", stdin=table)
+    assert (ended.code, ended.out) == (1, b"imported 3 rows as 2 records, 0 bad lines\n")
+    assert "1 row was replaced by a later one with the same key (line 4 has the key of line 2)" in ended.err
+    ended = ringhold(*command, "--key", "name", "--allow-repeated-keys", "-o", "json", stdin=table)
+    assert (ended.code, json.loads(ended.out)["replaced"]) == (0, 1)
+    assert ringhold(*command, "--key", "name", "--key", "land", "--prefix", "city/", stdin=table).code == 0
     assert sorted(cluster.store.rows) == [b"Lyon", b"Paris", b"city/Lyon/FR", b"city/Paris/FR", b"city/Paris/US"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("first", "code", "said"),
+    [
+        ("bad", 1, "1 bad line not stored (1 up to line 501, before --resume)"),
+        ('{"key": "600", "value": ""}', 1, "line 602 has the key of line 1"),
+        ('{"key": "k", "value": "", "expires_at": "2020-01-01T00:00:00Z"}', 0, "700 records, 0 bad lines, 1 expired"),
+    ],
+)
+def test_a_resumed_import_accounts_for_the_rows_before_its_checkpoint(
+    ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path, first: str, code: int, said: str
+) -> None:
+    """The first line is bad, has the key of a late one, or has expired. An interruption does not hide that."""
+    file, stop = tmp_path / "all.jsonl", ImportStop()
+    file.write_text("\n".join([first, *(f'{{"key": "{number}", "value": ""}}' for number in range(700))]))
+    events = ImportEvents(progress=lambda _: stop.request())
+    with Client(cluster.endpoints) as client, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(importing_module, "WINDOW_RECORDS_MIN", 1)
+        with pytest.raises(ImportStopped, match="add --resume"):
+            import_file(client, file, events=events, stop=stop)
+    ended = ringhold("import", str(file), "--resume")
+    assert (ended.code, ended.err.startswith("resuming after"), b"k" in cluster.store.rows) == (code, True, False)
+    assert said in ended.out.decode() + ended.err
 
 
 @pytest.mark.long
 def test_replaced_rows_are_counted_on_disk(
     ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Without a temporary folder, there is a warning instead of the count."""
-    monkeypatch.setattr(repeated_keys, "RUN_HASHES", 64)
+    """Without a temporary folder, the import fails unless repeated keys are allowed."""
+    monkeypatch.setattr(repeated_keys, "RUN_ROWS", 64)
     command, table = ("import", "-", "--key", "id"), (rows(200) + rows(150) + rows(3)).encode()
     assert ringhold(*command, stdin=table).out == b"imported 353 rows as 200 records, 0 bad lines\n"
     with monkeypatch.context() as patch:
         patch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
-        ended = ringhold(*command, stdin=table)
-    assert (ended.code, ended.out) == (0, b"imported 353 records, 0 bad lines\n")
-    assert ended.err.startswith("warning: rows with the same key are not counted")
+        ended, allowed = (ringhold(*command, *more, stdin=table) for more in ([], ["--allow-repeated-keys"]))
+    assert (ended.code, "set TMPDIR" in ended.err) == (1, True)
+    assert (allowed.code, allowed.out) == (0, b"imported 353 records, 0 bad lines\n")
 
 
 @pytest.mark.long
@@ -492,7 +523,8 @@ def test_an_array_and_a_workbook_are_resumed(
     (tmp_path / name).write_bytes(json.dumps(table).encode() if name == "rows.json" else workbook({"S": sheet}))
     command = ("import", str(tmp_path / name), "--key", "id", "--key", "n", "--index", "n:number", "--prefix", "p/")
     assert "add --resume" in ringhold(*command, "--bad-lines-max", "1").err
-    for changed in (["--prefix", "q/"], ["--trim"], ["--decimal-comma"], ["--time-zone", "UTC"], ["--key", "x"]):
+    assert "one of the options is not the same" in ringhold(*command[:-1], "q/", "--resume").err
+    for changed in (["--trim"], ["--decimal-comma"], ["--time-zone", "UTC"], ["--key", "x"]):
         assert "one of the options is not the same" in ringhold(*command, *changed, "--resume").err
     cluster.store.rows.clear()
     assert ringhold(*command, "--resume").out == b"imported 699 records, 1 bad line\n"
