@@ -26,11 +26,10 @@ from pydantic import (
 from support.generated_models import Colour, Joined
 from support.virtual_time import virtual_time
 
-from ringhold import DuplicateValue, Index, InvalidRequest, ModelMismatch, Set
+from ringhold import ChangeRefused, DuplicateValue, Index, InvalidRequest, ModelMismatch, Set
 
 
 @pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.exists is also false")
 @pytest.mark.parametrize(
     ("seeds", "rounds"),
     [
@@ -53,7 +52,6 @@ async def test_drawn_calls_are_right_and_few_are_refused(seeds, rounds):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.filterwarnings("ignore:.exists is also false")
 @pytest.mark.parametrize(
     "seeds",
     [
@@ -124,7 +122,7 @@ async def test_a_delete_spares_each_record_whose_object_does_not_match():
 @pytest.mark.long
 @virtual_time
 async def test_indexes_and_pages_serve_a_filter_that_the_client_tests():
-    """Also an index that the model does not declare, and a token of version 0.3.0."""
+    """Also an index that the model does not declare."""
     async with client_of() as client:
         photos = client.collection(Photo, prefix="p/")
         await photos.ensure_indexes()
@@ -138,9 +136,6 @@ async def test_indexes_and_pages_serve_a_filter_that_the_client_tests():
             assert await keys_of(photos.query(wanted, limit=2, page_token=second.previous_page_token)) == b"13"
             assert (await photos.aggregate({}, filter=wanted)).total.count == 5
             assert await photos.patch_matches(wanted, {"title": "A"}) == 5
-        earlier = client.scan(prefix="p/", filter={"keep": {"$eq": True}}, limit=1)
-        assert await keys_of(earlier) == b"p/1"
-        assert await keys_of(photos.scan(filter={"keep": True}, page_token=earlier.next_page_token)) == b"3579"
 
 
 class Job(BaseModel):
@@ -164,11 +159,13 @@ async def test_an_index_serves_a_field_with_a_serializer_as_far_as_that_keeps_th
         assert await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}, allow_scan=True)) == b"1"
         with pytest.raises(InvalidRequest, match="only the client can test"):
             await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}))
-        with pytest.warns(UserWarning, match="the index has Job.price as"):
-            assert await keys_of(jobs.find("price", PRICES[0])) == b""
         assert await keys_of(jobs.find("fee", PRICES[0])) == b"1"
-        with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="than are meant"):
-            await jobs.delete_matches("price", 950)
+        for call in (jobs.count_matches, jobs.delete_matches):
+            for selection in (("price", PRICES[0]), ("price", 950), ("colour", Colour.RED)):
+                with pytest.raises(ModelMismatch, match="indexed as its serializer writes it"):
+                    await call(*selection)
+        assert await jobs.check() == []
+        await jobs.ensure_indexes()
 
 
 @dataclass
@@ -186,8 +183,7 @@ async def test_money_has_its_order_and_times_without_a_zone_match_their_like():
         bills = client.collection(Bill, prefix="b/")
         await bills.batch([Set(str(n), Bill("open", PRICES[n], NAIVE[n])) for n in range(3)])
         await client.create_index("as_text", prefix="b/", fields=["state", "total"])
-        with pytest.warns(UserWarning, match="total:number"), pytest.raises(ModelMismatch, match="lacks the order"):
-            await keys_of(bills.query({"state": "open"}, order_by="-total"))
+        assert await keys_of(bills.query({"state": "open"}, order_by="-total")) == b"210"
         await client.create_index("as_number", prefix="b/", fields=["state", "total:number"])
         assert await keys_of(bills.query({"state": "open"}, order_by="-total")) == b"210"
         with pytest.raises(ModelMismatch, match="order of its values"):
@@ -209,20 +205,19 @@ class Member:
 
 @pytest.mark.long
 @virtual_time
-async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_warning():
-    """A program whose index version 0.3.0 has declared still starts."""
+async def test_a_partial_index_takes_none_for_missing_and_a_plain_text_is_refused():
     is_open = {"closed": {"$exists": False}}
     async with client_of() as client:
         members = client.collection(Member, prefix="m/")
         await client.create_index("open", prefix="m/", fields=["login:caseless"], unique=True, filter=is_open)
-        with pytest.warns(UserWarning, match="tests what is stored"):
+        with pytest.raises(ChangeRefused, match="rebuild_indexes"):
             await members.ensure_indexes()
         await members.rebuild_indexes()
         await members.set("1", Member("Ann"))
         with pytest.raises(DuplicateValue):
             await members.set("2", Member("ann"))
-        with pytest.warns(UserWarning, match="only this spelling"):
-            assert await keys_of(members.query({"login": "ann", "closed": None})) == b""
+        with pytest.raises(ModelMismatch, match="only this spelling"):
+            members.query({"login": "ann", "closed": None})
         for login in ({"$caseless": "ann"}, {"$eq": "Ann"}):
             assert await keys_of(members.query({"login": login, "closed": None})) == b"1"
 
@@ -277,7 +272,7 @@ RIDES = {
     "1": Ride(price=Decimal(5), took=3 * MINUTE, rider="ann", stops=["a", "b"], at=NOON, host="z.com", code="YW5u"),
     "2": Ride(price=Decimal(20), took=9 * MINUTE, rider="zoe", stops=["c"], at=MOMENTS[2], host="a.org"),
 }
-LOOKALIKES = (
+AMBIGUOUS = (
     {"price": {"$lt": 1_000}},
     {"price": 500},
     {"rider": "user:ann"},
@@ -287,80 +282,38 @@ LOOKALIKES = (
     {"rider": {"$gte": "user:m", "$lt": "user;"}},
     {"host": "com.z"},
     {"host": {"$prefix": "org."}},
-)
-UNINDEXED = (
     {"rider": {"$ne": "user:ann"}},
     {"$nor": [{"rider": {"$caseless": "USER:ANN"}}]},
     {"stops": "a,b"},
     {"at": {"$lte": "2026-02-10"}},
     {"code": {"$ne": "YW5u"}},
+    {"host": {"$ne": "z.com"}},
+    {"price": {"$gt": 9.5, "$lt": 5_000}},
+    {"price": {"$gt": {"$numberDecimal": "9.5"}}},
+    {"$nor": [{"price": {"$lt": 9.5}}]},
+    {"rider": {"$gt": "m"}},
+    {"rider": {"$not": {"$prefix": "an"}}},
 )
 
 
 @pytest.mark.long
 @virtual_time
-async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
-    """Programs for version 0.3.0 had to give what a serializer writes. They keep their records and their indexes."""
+async def test_an_operand_that_could_be_the_value_or_its_stored_form_is_refused():
     async with client_of() as client:
         rides = client.collection(Ride, prefix="r/")
-        stored = client.namespace("r/")
         await rides.ensure_indexes()
-        for wanted in (*LOOKALIKES, *UNINDEXED):
-            await rides.batch([Set(*each) for each in RIDES.items()])
-            expected = await keys_of(stored.scan(filter=wanted))
-            with pytest.warns(UserWarning, match="as its serializer writes it"):
-                assert await keys_of(rides.query(wanted, allow_scan=wanted in UNINDEXED)) == expected, wanted
-            with pytest.warns(UserWarning, match="as its serializer writes it"):
-                assert await rides.delete_range(prefix="", filter=wanted) == 1, wanted
-            assert not await stored.exists(expected)
-        await rides.batch([Set(*each) for each in RIDES.items()])
+        await rides.set_many(RIDES)
+        patch = partial(rides.patch_matches, changes={"stops": ["x"]}, allow_scan=True)
+        calls = rides.count, patch, partial(rides.delete_range, prefix=""), lambda filter: rides.query(filter).first()
+        for wanted, call in product(AMBIGUOUS, calls):
+            with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
+                await call(filter=wanted)
+        with pytest.raises(ModelMismatch, match="give a Decimal"):
+            await rides.count(filter={"price": 5})
         for wanted in ({"took": {"$lt": 5}}, {"price": Decimal(5)}, {"stops": "a"}):
             assert await keys_of(rides.scan(filter=wanted)) == b"1", wanted
         assert await keys_of(rides.query({"rider": "ann"})) == b"1"
-        with pytest.warns(UserWarning, match="as its serializer writes it"):
-            assert await rides.count(filter={"price": {"$gt": {"$numberDecimal": "0.5"}}}) == 2
-        for unclear in ({"rider": {"$gt": "m"}}, {"rider": {"$not": {"$prefix": "an"}}}):
-            with pytest.warns(UserWarning, match="as its serializer writes it"):
-                assert await keys_of(rides.scan(filter=unclear)) == b"12"
-            with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="what is stored"):
-                await rides.delete_range(prefix="", filter=unclear)
-        with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="form of another"):
-            await rides.delete_range(prefix="", filter={"host": {"$ne": "z.com"}})
-        assert await rides.count() == 2
-
-
-UNCLEAR = (
-    {"price": {"$gt": 9.5}},
-    {"price": {"$gte": 10.0}},
-    {"price": {"$gt": 9.5, "$lt": 5_000}},
-    {"price": {"$gt": {"$numberDecimal": "9.5"}}},
-    {"$nor": [{"price": {"$lt": 9.5}}]},
-    {"rider": {"$prefix": "u"}},
-    {"rider": {"$gte": "ul"}},
-)
-
-
-@pytest.mark.filterwarnings("ignore:.*as its serializer writes it")
-@virtual_time
-async def test_nothing_is_changed_if_two_readings_of_an_operand_select_different_records():
-    """They agree on all pages but the last."""
-    async with client_of(page_bytes_max=400, page_examined_max=2) as client:
-        rides = client.collection(Ride, prefix="r/")
-        await rides.ensure_indexes()
-        dear = RIDES["2"].model_copy(update={"rider": "uma", "host": "a.at"})
-        await rides.batch([*(Set(key, dear) for key in "abcd"), Set("z", RIDES["1"])])
-        before = [each async for each in client.scan()]
-        patch = partial(rides.patch_matches, changes={"stops": ["x"]}, allow_scan=True)
-        changes = patch, partial(rides.delete_range, prefix=""), partial(rides.delete_matches, "host", whole_index=True)
-        changes += (lambda filter: rides.query(filter, allow_scan=True).delete(),)
-        for wanted, change in product(UNCLEAR, changes):
-            with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
-                await change(filter=wanted)
-        with pytest.raises(ModelMismatch, match="give a Decimal"):
-            await rides.delete_range(prefix="", filter={"price": {"$lt": 9.5}})
-        assert [each async for each in client.scan()] == before
-        assert await patch(filter={"$or": [{"price": {"$gt": 9.5}}, {"rider": "ann"}]}) == 5
-        assert await rides.delete_range(prefix="", filter={"price": {"$gt": 9.5}, "rider": "uma"}) == 4
+        assert await keys_of(client.scan(prefix="r/", filter={"price": 500})) == b"r/1"
 
 
 class Login(BaseModel):
@@ -384,13 +337,15 @@ async def test_a_stored_form_that_needs_the_whole_object():
         await client.create_index("by_tenant", prefix="l/", fields=["tenant"])
         await client.create_index("by_name", prefix="l/", fields=["name"])
         await logins.set("1", Login(tenant="t", name="ann"))
-        with pytest.warns(UserWarning, match="as its serializer writes it"):
-            assert await logins.delete_range(prefix="", filter={"name": {"$ne": "t:ann"}}) == 0
-        with pytest.raises(ModelMismatch, match="form of another"):
-            await logins.delete_range(prefix="", filter={"name": {"$ne": "ann"}})
-        for wanted, expected in (({"tenant": "t"}, b"1"), ({"name": "ann"}, b"")):
-            with pytest.warns(UserWarning, match="may not find it"):
-                assert await keys_of(logins.query(wanted)) == expected
+        await logins.set("0", Login(tenant="t", name="bob"))
+        for name in ("t:ann", "ann"):
+            with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
+                await logins.delete_range(prefix="", filter={"name": {"$ne": name}})
+        with pytest.raises(InvalidRequest, match="only the client can test"):
+            await keys_of(logins.query({"name": "ann"}))
+        assert await keys_of(logins.query({"tenant": "t"}, allow_scan=True)) in (b"01", b"10")
+        with pytest.raises(ModelMismatch, match="may change the order"):
+            logins.query(order_by="name")
 
 
 class Fare(BaseModel):
@@ -401,51 +356,49 @@ class Fare(BaseModel):
 @pytest.mark.long
 @pytest.mark.parametrize("field", ["price", "price:number"])
 @virtual_time
-async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field):
+async def test_a_decimal_that_a_serializer_writes_as_text_has_the_order_of_numbers(field):
     async with client_of() as client:
         fares = client.collection(Fare, prefix="f/")
         await client.create_index("by_price", prefix="f/", fields=[field])
         await client.create_index("by_line", prefix="f/", fields=['line:default="a"', "price"])
         await fares.batch([Set(each, Fare(price=each)) for each in "123"])
-        with pytest.warns(UserWarning, match="as its serializer writes it"):
-            assert await keys_of(fares.query({"price": "2.00"})) == b"2"
-        with pytest.warns(UserWarning, match="index of its strings"):
-            assert await keys_of(fares.query({"line": "a"}, order_by="-price")) == b"321"
         await fares.set("4", Fare(price=10))
-        with pytest.warns(UserWarning, match="its strings"), pytest.raises(ModelMismatch, match="lacks the order"):
-            await keys_of(fares.query({"line": "a"}, order_by="-price"))
+        assert await keys_of(fares.query({"line": "a"}, order_by="-price")) == b"4321"
 
 
 @pytest.mark.long
 @virtual_time
-async def test_an_index_of_texts_orders_times_with_a_warning():
-    """Also if the client does not know of the index yet, and begins with a sort that is beyond the limit."""
+async def test_an_index_of_texts_does_not_order_times():
     async with client_of(sort_examined_max=1) as client:
         bills = client.collection(Bill, prefix="b/")
         await bills.batch([Set(str(n), Bill("open", PRICES[0], NOON + n * MINUTE)) for n in range(4)])
         latest = partial(bills.query, {"state": "open"}, order_by="-due", limit=2, page_size=1)
+        await client.create_index("as_text", prefix="b/", fields=["state", "due"])
         with pytest.raises(InvalidRequest, match="due:datetime"):
             await keys_of(latest())
-        await client.create_index("as_text", prefix="b/", fields=["state", "due"])
-        token = None
-        for expected in (b"32", b"10"):
-            page = latest(page_token=token)
-            with pytest.warns(UserWarning, match="index of its strings"):
-                assert await keys_of(page) == expected
-            token = page.next_page_token
+        await client.rebuild_index("as_text", fields=["state", "due:datetime"])
+        assert await keys_of(latest()) == b"32"
 
 
 @pytest.mark.long
 @virtual_time
-async def test_exists_warns_that_it_includes_none():
+async def test_exists_takes_none_for_missing_and_selects_no_change():
     async with client_of() as client:
         guests = client.collection(Guest, prefix="g/")
         await guests.set("1", Guest())
         assert await guests.count(filter={"email": {"$exists": True, "$ne": None}}) == 0
-        with pytest.warns(UserWarning, match="stored as null"):
-            assert await guests.count(filter={"email": {"$exists": False}}) == 1
-        with pytest.warns(UserWarning, match="stored as null"):
-            assert await guests.delete_range(prefix="", filter={"email": {"$exists": False}}) == 1
+        missing = {"email": {"$exists": False}}
+        assert await guests.count(filter=missing) == 1
+        query = guests.query(missing, allow_scan=True)
+        for change in (
+            partial(guests.delete_range, prefix="", filter=missing),
+            query.delete,
+            partial(query.patch, {"email": "a"}),
+            partial(query.patch_first, {"email": "a"}),
+        ):
+            with pytest.raises(ModelMismatch, match="compare it with None"):
+                await change()
+        assert await guests.delete_range(prefix="", filter={"email": None}) == 1
 
 
 class Ticket(msgspec.Struct, omit_defaults=True):
@@ -464,7 +417,7 @@ class Guest:
 
 @pytest.mark.long
 @virtual_time
-async def test_a_partial_index_of_version_0_3_serves_if_it_has_all_objects_that_match():
+async def test_a_partial_index_of_stored_fields_serves_if_it_has_all_objects_that_match():
     async with client_of() as client:
         await client.create_index("open", prefix="t/", fields=["login"], filter={"closed": {"$exists": False}})
         await client.create_index("by_email", prefix="g/", fields=["email"], filter={"email": {"$exists": True}})

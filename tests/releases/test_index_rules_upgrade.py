@@ -5,7 +5,7 @@ from pydantic import BaseModel
 from support.nodes import node_processes, run_ringhold, running_nodes
 from support.releases import RELEASE_0_2
 
-from ringhold import Client, Index
+from ringhold import Client, Conflict, Index
 
 pytestmark = pytest.mark.exhaustive
 
@@ -58,8 +58,9 @@ def test_an_index_keeps_its_rules_until_it_is_rebuilt(tmp_path):
         node.wait_until_ready()
         command("scrub")
         client.drop_index("by_genre")
-        with pytest.warns(UserWarning, match="miss 3 of 5"):
+        with pytest.raises(Conflict, match="would miss records"):
             songs.ensure_indexes()
+        songs.ensure_indexes(check_records=False)
 
         command("cluster", "upgrade")
         run_old_program()
@@ -72,8 +73,8 @@ def test_an_index_keeps_its_rules_until_it_is_rebuilt(tmp_path):
         restored = [(*each.fields, each.rules) for each in client.list_indexes()]
         assert restored == [("genre", 1), ("$.a", 1), ("a:default=1", 2)]
 
-        with pytest.warns(UserWarning, match="another definition.*rebuild_indexes"):
-            songs.ensure_indexes(check_records=False)
+        with pytest.raises(Conflict, match="would miss records"):
+            songs.ensure_indexes()
         client.delete("song/cut")
         assert [(*each.fields, each.rules) for each in songs.rebuild_indexes()] == [("genre:number:default=1", 2)]
         songs.ensure_indexes()

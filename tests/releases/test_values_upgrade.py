@@ -116,7 +116,5 @@ def test_what_was_right_in_0_3_works_with_the_clients_and_nodes_of_both(tmp_path
     with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
         ended = RELEASE_0_3.python("-P", values_program.__file__, node.grpc)
         assert ended.returncode == 0, ended.stderr
-        with pytest.warns(UserWarning, match="what is stored|serializer writes it|index of its strings"):
-            values_program.use_collection(client)
         if release is None:
             values_program.use_patches(client)

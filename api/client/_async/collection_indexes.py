@@ -1,10 +1,11 @@
 """The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
 from ...errors import (
@@ -13,37 +14,38 @@ from ...errors import (
     ChangeRefused,
     Conflict,
     Reason,
-    RingholdError,
     Unsupported,
     format_key,
 )
 from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
-from .._core.wire import CheckedTuple
+from .._core.wire import CheckedFilter, CheckedTuple
 from .._core.zone_advice import with_model_remedy
-from .._models.clock_gaps import has_gaps
-from .._models.model_checks import MissedRecords, RecordChecker, derived_values, misplacement
-from .._models.model_declarations import indexes_of_model
-from .._models.model_indexes import ModelIndex
+from .._models.clock_gaps import SKIPPED, has_gaps
+from .._models.model_checks import RecordChecker, check_before_write, check_key_types, derived_values, misplacement
+from .._models.model_declarations import check_constraints, indexes_of_model
+from .._models.model_filters import text_of
+from .._models.model_indexes import REBUILD, ModelIndex
 from .._models.model_selections import PlannedSelection, indexed_fields
-from .._models.model_shards import CollectionKeys, ShardedKeys
-from .._models.model_times import ZonedField, ordering_times
+from .._models.model_shards import TAGGED, CollectionKeys, ShardedKeys, apparent_shard_key
+from .._models.model_times import ZonedField, gaps_in_order, ordering_times
 from .._models.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
-from .diagnostics import AsyncDiagnostics
+from ..results import Match, Record
 from .paging import index_listing
+from .sampler import AsyncSampler
 from .sender import AsyncSender, sender_of
 
 if TYPE_CHECKING:
     from .client import AsyncClient
 
 SAMPLE_RECORDS = 200
-"""The number of records that `ensure_indexes` checks if it has built no index."""
+"""The number of records that `ensure_indexes` checks if it has no index to build."""
 
 LISTING_AGE_S_MAX = 60
 """How long an index listing is cached. Until then, a query may overlook a new index that its model lacks."""
 
 LISTING_TIMEOUT_S = 2
-"""The timeout of a query's index listing, which waits for silent partitions that the query may not need."""
+"""The timeout of a listing or a sample, which waits for silent partitions that the call itself may not need."""
 
 
 class AsyncCollectionIndexes:
@@ -53,7 +55,8 @@ class AsyncCollectionIndexes:
         self._client = client
         self._keys = keys
         self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
-        self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
+        self._may_write = False  # whether writes may skip `_check_indexes_for_writes`
+        self._may_omit_tag = isinstance(keys, ShardedKeys)  # whether writes may skip `_check_is_unsharded`
         self._known_to_exist: set[ModelIndex] = set()
         self._trusts_keys = False  # whether queries may skip `_check_keys`
 
@@ -72,14 +75,21 @@ class AsyncCollectionIndexes:
         return [derived_values(index.definition, text) for index in self._indexes.values()]
 
     async def ensure(self, *, wait: bool, check_records: bool, timeout: Duration | None) -> list[DeclaredIndex]:
+        check_constraints(self._keys.model)
         if check_bool("check_records", check_records):
             await self._check_keys(timeout)
         listing = await index_listing(self._sender, timeout)
         existing = listing.indexes
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
-                index.check_definition(found, listing.latest_rules)
-        ready = {name for name, each in existing.items() if each.state == "READY"}
+                index.check_definition(found)
+        if check_records and self._indexes:
+            # This comes before the build, so that a refusal changes nothing and the next call repeats it.
+            names = [each.definition.name for each in self._indexes.values()]
+            will_build = wait and not all(each in existing and existing[each].state == "READY" for each in names)
+            if not await self._check_old_records(self._indexes.values(), listing, timeout):
+                with suppress(AccessDenied):  # a user may have permissions for a part of the records only
+                    await self._check_records(existing, None if will_build else SAMPLE_RECORDS, timeout)
         for waits in (False, True) if wait else (False,):  # so the builds run side by side
             for index in self._indexes.values():
                 name = index.definition.name
@@ -87,9 +97,8 @@ class AsyncCollectionIndexes:
                     existing[name] = await self._create_index(index, listing, wait=waits, timeout=timeout)
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
-        if wait and check_records and self._indexes:
-            built = [name for name, each in self._indexes.items() if each.definition.name not in ready]
-            await self._warn_of_missed_records(existing, built, timeout)
+        self._may_write = True
+        self._sender.check_history.note_passed(self._subject_of_writes())
         return [existing[index.definition.name] for index in self._indexes.values()]
 
     async def _create_index(
@@ -122,7 +131,7 @@ class AsyncCollectionIndexes:
                     "Rewrite such records with migrate() of the collection, and call ensure_indexes() again."
                 )
             raise
-        index.check_definition(listing.indexes[name], listing.latest_rules)
+        index.check_definition(listing.indexes[name])
         return listing.indexes[name]
 
     async def rebuild(self, *, wait: bool, timeout: Duration | None) -> list[DeclaredIndex]:
@@ -212,26 +221,125 @@ class AsyncCollectionIndexes:
         undeclared = self._undeclared_among(sender_of(self._client).recent_indexes.indexes)
         return any(str(field) in texts for index in undeclared for field in definition_of(index).fields)
 
-    async def _warn_of_missed_records(
-        self, existing: Mapping[str, DeclaredIndex], built: list[str], timeout: Duration | None
+    async def check_order(
+        self,
+        fields: Sequence[ZonedField],
+        page: Sequence[Match[Record]],
+        prefix: bytes,
+        *,
+        has_later: bool,
+        timeout: Duration | None,
     ) -> None:
-        # The records can't be compared with an index that has the rules of a later release.
-        indexes = {name: it for name, it in self._indexes.items() if is_understood(existing[it.definition.name])}
-        missed = MissedRecords(RecordChecker(keys=self._keys, indexes=indexes, existing=existing))
-        records = self._client.scan(prefix=self._keys.prefix, limit=None if built else SAMPLE_RECORDS, timeout=timeout)
-        with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
-            while (page := await records._next_page()) is not None:
-                missed.add(page)
-        missed.warn()
+        """Raises ModelMismatch if the nodes may have sorted a skipped time among the times of the following hour."""
+        for field, gap in dict.fromkeys(gaps_in_order(fields, page, has_later=has_later)):
+            for interval in (gap, gap.following):
+                within = [each for texts in interval.stored_texts() for each in field.with_value(texts)]
+                wanted = CheckedFilter(text_of({"$or": within}))
+                if not await self._client.scan(prefix=prefix, filter=wanted, limit=1, timeout=timeout).exists():
+                    break
+            else:
+                raise field.error(SKIPPED)
 
-    async def before_write(self) -> None:
-        """Warns, once for each client, if a unique index of the model is missing."""
-        if unsure := [it for it in self._unique_indexes if it not in self._known_to_exist]:
-            await AsyncDiagnostics(self._client).check_unique_indexes(self._keys.model, unsure)
+    async def _check_old_records(
+        self, indexes: Iterable[ModelIndex], listing: IndexListing, timeout: Duration | None
+    ) -> bool:
+        """Checks all records if an index may read old ones differently from the model, and returns whether it has."""
+        for index in indexes:
+            found = listing.indexes.get(index.definition.name)
+            if found is None or not index.may_misread_old_records(found, listing.latest_rules):
+                continue
+            subject = ("old records", found.id, index.definition)
+            if subject not in self._sender.check_history.passed:
+                await self._check_records(listing.indexes, None, timeout)
+                warn_application(
+                    f"{index.difference_from(found)}. Each client therefore reads all records to check it, which is "
+                    f"slow. When no client with another model is left, {REBUILD}"
+                )
+                self._sender.check_history.note_passed(subject)
+                return True
+        return False
+
+    async def _check_records(
+        self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None
+    ) -> None:
+        """Raises Conflict if an index would miss one of the first `limit` records."""
+        # The records can't be compared with an index that has the rules of a later release.
+        later = {name for name, each in existing.items() if not is_understood(each)}
+        indexes = {name: each for name, each in self._indexes.items() if each.definition.name not in later}
+        checker = RecordChecker(keys=self._keys, indexes=indexes, existing=existing)
+        async for record in self._client.scan(prefix=self._keys.prefix, limit=limit, timeout=timeout):
+            if problem := checker.miss(record):
+                message = f"queries would miss records, which check() lists. For example, {problem.message}"
+                raise Conflict(Reason.INDEX_NOT_READY, message)
+
+    def _subject_of_writes(self) -> tuple[object, ...]:
+        """What a client remembers of a passed check, because an application may create a collection for each call."""
+        return ("writes", *(each.definition for each in self._indexes.values()))
+
+    async def before_write(self, whole_keys: Iterable[bytes] = ()) -> None:
+        """Raises if a write could break a constraint or bypass the shard key. Sends nothing once that has passed."""
+        if not self._may_write:
+            check_constraints(self._keys.model)
+            await self._check_indexes_for_writes()
+            self._may_write = True
+        if not self._may_omit_tag and not all(TAGGED.match(each, len(self._keys.prefix)) for each in whole_keys):
+            await self._check_is_unsharded()
+            self._may_omit_tag = True
+
+    async def _check_indexes_for_writes(self) -> None:
+        history = self._sender.check_history
+        if not self._indexes or (subject := self._subject_of_writes()) in history.passed:
+            return
+        if any(each.definition.unique for each in self._indexes.values()):
+            existing = (await index_listing(self._sender, None)).indexes
+        else:  # a silent partition must not fail a write that needs no index
+            existing = await self._sampler(None).indexes() or {}
+        for index in self._indexes.values():
+            check_before_write(self._keys.model, index, existing.get(index.definition.name))
+        history.note_passed(subject)
+
+    async def _check_is_unsharded(self) -> None:
+        """Refuses a key without a tag if the records are in shards. A model's indexes have already shown that."""
+        keys, history = self._keys, self._sender.check_history
+        if self._known_to_exist or (subject := ("unsharded", keys.prefix)) in history.passed:
+            return
+        found = set()
+        for descending in (False, True):  # a key without a tag sorts before or after all keys with one
+            record = await self._sampler(None).outer_record(keys.prefix, descending=descending)
+            found.add(field := record and apparent_shard_key(keys, record.key, record.value))
+            if field is None or len(found) > 1:
+                history.note_passed(subject)
+                return
+        raise ModelMismatch(
+            f"the records under {format_key(keys.prefix)} are in shards by {field!r}, whose queries would miss a key "
+            f"without a shard: give the collection shard_key={field!r}. If you choose the hash tags yourself, begin "
+            'this key with one too, as in "{other}/"'
+        )
+
+    async def check_key_type(self, keys: CollectionKeys, timeout: Duration | None, *, writes: bool = False) -> None:
+        """Refuses keys that don't fit the `key_type`, before the nodes count or change records unseen by the client.
+
+        Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
+        A change repeats the check until it has seen some keys.
+        """
+        kind, history = keys.key_type.kind, self._sender.check_history
+        subject = ("key type", keys.indexed_prefix, kind)
+        if kind in (bytes, str) or (*subject, writes) in history.passed:
+            return
+        sample = await self._sampler(timeout).outer_keys(keys.prefix)
+        check_key_types(keys, sample)
+        history.note_passed((*subject, False))
+        if sample:
+            history.note_passed((*subject, True))
+
+    def _sampler(self, timeout: Duration | None) -> AsyncSampler:
+        timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout) / 4)
+        return AsyncSampler(sender=self._sender, timeout_s=timeout_s)
 
     async def before_query(self, timeout: Duration | None, *, writes: bool = False) -> None:
-        """Raises Conflict if the records are not under the keys at which a query will look for them."""
-        await AsyncDiagnostics(self._client).check_key_type(self._keys, before_write=writes)
+        """Raises if the records are not under the keys at which a query will look for them."""
+        if writes:
+            await self.check_key_type(self._keys, timeout, writes=True)
         if not self._trusts_keys:
             await self._check_keys(timeout)
             self._trusts_keys = True
@@ -261,7 +369,8 @@ class AsyncCollectionIndexes:
             if (name := index.definition.name) not in listing.indexes:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
         for index in indexes:
-            index.check_definition(listing.indexes[index.definition.name], listing.latest_rules)
+            index.check_definition(listing.indexes[index.definition.name])
+        await self._check_old_records(indexes, listing, timeout)
         self._known_to_exist |= indexes
 
     async def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:

@@ -187,6 +187,7 @@ class AsyncStoredSource(AsyncQuerySource):
 
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
+    _check_aggregate: Callable[..., None] | None = None
 
     def __init__(
         self,
@@ -213,10 +214,13 @@ class AsyncStoredSource(AsyncQuerySource):
         self.set_selects_all(criteria.filter in ("", "{}"))
         pages.begin(page_token)
 
-    def for_view(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> Self:
+    def for_view(
+        self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]], check_aggregate: Callable[..., None]
+    ) -> Self:
         """Makes an unread source report keys without `key_prefix`, and records as `decoded` returns them."""
         self._key_prefix = key_prefix
         self._decoded = decoded
+        self._check_aggregate = check_aggregate
         self.convert = lambda match: decoded(match.record)
         return self
 
@@ -261,6 +265,8 @@ class AsyncStoredSource(AsyncQuerySource):
             raise
 
     async def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
+        if self._check_aggregate is not None:
+            self._check_aggregate(measures, options.get("group_by", ()))
         wanted = self._criteria.filter or None
         return await self._client.aggregate(measures, filter=wanted, **self._with_selection(options))
 

@@ -66,14 +66,6 @@ DOUBTS_BYTES_MAX = 16 * KIB
 RECORDS_PER_READ_MAX = 128
 """The number of records that one request of a walk reads. Their sizes are unknown, so this bounds the memory."""
 
-LOADED_CANDIDATES_MAX = 10_000
-"""The most candidates that the client aggregates itself if the nodes can't test for doubts. More take too long."""
-
-PASSING_SPELLINGS = (
-    "below feature level 4, this aggregate can misread a record that gets an unusual spelling meanwhile: "
-    "run `ringhold cluster upgrade`"
-)
-
 Reading: TypeAlias = Callable[[], Iterator[list[Record]]]
 
 DELETE_ROUNDS_MAX = 100
@@ -138,8 +130,8 @@ def walk_records(
 
 
 def check_readings(wanted: ModelFilter, candidates: Callable[[], Results[Any]]) -> None:
-    """Raises ModelMismatch before any change, if a candidate's match depends on how an ambiguous operand is read."""
-    if wanted.unclear:
+    """Raises ModelMismatch before any change, if a candidate shows that the filter has no certain answer."""
+    if wanted.may_refuse:
         for each in candidates():
             wanted.matches(record_of(each))  # called only for its error
 
@@ -200,34 +192,27 @@ def aggregate_in_nodes(
 ) -> "Aggregate | None":
     """Returns the nodes' aggregate, or None if the client must compute it because records may be in doubt.
 
-    The nodes test for doubts as they aggregate. Below VALUES_LEVEL, the client counts doubts before and afterwards.
+    The nodes test for doubts as they aggregate. Below VALUES_LEVEL they can't, so any doubt is left to the client.
     """
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
-    doubtful = None  # the filter for records in doubt, while it is up to the client to count them
     if doubts:
         if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
         routing = sender_of(client).core.routing
         if routing.feature_level < VALUES_LEVEL and count(doubtful):
             return None
-        if routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
-            text = without_dialects(text) if routing.feature_level < PYTHON_PATTERNS_LEVEL else text
-            named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
-            doubtful = None
-        elif count(text_of(wanted.written)) <= LOADED_CANDIDATES_MAX:
+        if routing.feature_level < VALUES_LEVEL:  # a new client has learned the level from that count
             return None
+        text = without_dialects(text) if routing.feature_level < PYTHON_PATTERNS_LEVEL else text
+        named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
     try:
-        result = fetch(named)
+        return fetch(named)
     except Conflict as error:
         if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
             raise
         return None
-    is_in_doubt = doubtful and count(doubtful)
-    if doubtful and not is_in_doubt:
-        warn_application(PASSING_SPELLINGS)
-    return None if is_in_doubt else result
 
 
 def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Iterator[list[Record]]]) -> int:

@@ -2,8 +2,8 @@
 """Runs a collection's query in the terms of its model (P21). See docs/internals/query-execution.md.
 
 A *selection* is the model's filter and order, translated for stored records. The nodes return its *candidates*, and the
-client tests their objects if necessary. Earlier releases translated differently, and their page tokens and indexes
-must keep working, so a query has three fallbacks, in this order:
+client tests their objects if necessary. The translation depends on `allow_scan` and on the cluster's indexes, so a
+query has three fallbacks, in this order:
 
 1. When the query is created, `ModelSource` finds the translation to which its page token belongs.
 2. For the first request, `run_planned` finds a filter that an index serves.
@@ -18,9 +18,8 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, to_ttl_ms
-from ...errors import AccessDenied, ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
+from ...errors import ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.conflicts import conflict_pauses
@@ -32,7 +31,6 @@ from .._models.model_orders import ModelOrder
 from .._models.model_patches import ModelPatch
 from .._models.model_selections import ModelFilter, PlannedSelection
 from .._models.model_shards import CollectionKeys
-from .._models.model_times import warn_of_order
 from .._models.model_writes import ModelWriter
 from .._models.models import ModelMismatch
 from .._transport.channels import now_s
@@ -59,8 +57,6 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.results import Aggregate
     from .._core.tickets import TurnTicket
     from .client import Client
-
-COMPARED_AS_STORED = "the index of this call compares what is stored, so it can miss objects that match."
 
 
 class ModelRecords(Protocol):
@@ -107,9 +103,8 @@ class ModelSource(QuerySource):
         # The first of these translations that accepts the page token is used.
         candidates = open_filtered(
             selection.filter,
-            lambda: query(**criteria),  # the present one
-            lambda: query(**selection.criteria_with_scan()),  # of a call with `allow_scan`, or of version 0.4.0
-            lambda: query(**selection.earlier_criteria()),  # of version 0.3.0
+            lambda: query(**criteria),
+            lambda: query(**selection.criteria_with_scan()),  # of a call with `allow_scan`
         )
         self._stored = stored = source_of(candidates)
         self._collection = collection
@@ -149,7 +144,9 @@ class ModelSource(QuerySource):
             return page
         if times := self._indexes.times_of_order(self._selection, self._options.get("timeout")):
             may_ascend = order.is_mixed or not order.is_descending
-            warn_of_order(times, page, has_later=may_ascend and bool(self.pages.token_after_page()))
+            has_later = may_ascend and bool(self.pages.token_after_page())
+            timeout = self._options.get("timeout")
+            self._indexes.check_order(times, page, self._selection.prefix, has_later=has_later, timeout=timeout)
         return page
 
     def restarted(self) -> QuerySource:
@@ -164,6 +161,7 @@ class ModelSource(QuerySource):
         return source_of(self._new_query(order_by=None))
 
     def _count(self) -> int:
+        self._indexes.check_key_type(self._keys, self._options.get("timeout"))
         if self._selection.order.condition:  # the query may read the whole index of its order, which serves no count
             return self._calls({**self._options, "allow_scan": True}).count(self._selection)
         if not self._selection.filter.is_plain:
@@ -249,11 +247,11 @@ class ModelSource(QuerySource):
                 time.sleep(next(pauses))
 
     def _check_readings(self, reading: Mapping[str, Any]) -> None:
-        """Runs `check_readings` on a new selection, because that changes its filter and the query may still be read."""
-        if not self._selection.filter.unclear:
-            return
-        selection = PlannedSelection(keys=self._keys, given=self._filter)
+        selection = self._selection
         selection.filter.check_for_changes()
+        if not selection.filter.may_refuse:
+            return
+        selection = PlannedSelection(keys=self._keys, given=self._filter)  # the order does not matter here
 
         def check(chosen: PlannedSelection) -> None:
             check_readings(selection.filter, partial(self._calls(reading).candidates, chosen))
@@ -359,7 +357,6 @@ class PlannedPages:
                     return send(request, accept)
                 raise error from None  # it proposes the better index
         self._is_unconverted = True
-        order.warn_of_texts()
         return page
 
 
@@ -379,11 +376,6 @@ class PlannedCalls:
 
     def candidates(self, chosen: PlannedSelection) -> Query[Record]:
         return self.query(chosen, chosen.filter.sent)
-
-    def probe(self, chosen: PlannedSelection) -> None:
-        """Reads one page, which raises InvalidRequest if no index serves the selection."""
-        with suppress(AccessDenied):  # the call itself decides which permissions it needs
-            self.candidates(chosen)._next_page()
 
     def walk(
         self, chosen: PlannedSelection, otherwise: Callable[[], Iterator[list[Record]]] | None = None
@@ -440,7 +432,7 @@ class PlannedCalls:
             deletion = Deletion(client=self._client, is_meant=is_meant, timeout=self._timeout)
             return deletion.run(partial(self.walk, chosen))
 
-        return run_planned(self._indexes, selection, delete, self._timeout, probe=self.probe)
+        return run_planned(self._indexes, selection, delete, self._timeout, writes=True)
 
 
 def run_planned(
@@ -449,41 +441,29 @@ def run_planned(
     call: Callable[[PlannedSelection], Result],
     timeout: Duration | None,
     *,
-    probe: Callable[[PlannedSelection], object] | None = None,
+    writes: bool = False,
 ) -> Result:
     """Runs `call` with one translation of the selection after another, until the nodes accept one.
 
     The first suits the recently listed indexes. Those may have changed, so the next suits a new listing. A rejected
-    page token may belong to the model's own indexes, which come third. The last is the filter of version 0.3.0, which
-    causes a warning. A call that writes must warn first, so it passes a `probe`: a read that fails if no index serves.
+    page token may belong to the model's own indexes, which come third.
     """
-    indexes.before_query(timeout, writes=probe is not None)
+    indexes.before_query(timeout, writes=writes)
     is_widened = selection.filter.is_widened  # whether the filter also allows for other stored forms
     chosen = indexes.with_recent(selection, timeout) if is_widened else selection
-    refusals: dict[str | None, InvalidRequest] = {}
-    earlier: list[PlannedSelection] = []
+    refused: set[str | None] = set()
     while True:
         try:
-            if probe is not None and chosen in earlier:
-                probe(chosen)
-                warn_application(f"{COMPARED_AS_STORED} {selection.advice()}")
-            result = call(chosen)
+            return call(chosen)
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise
-            if chosen in earlier:  # the previous refusal proposes the better index
-                raise _with_advice([*refusals.values()][-1], selection) from None
-            refusals[chosen.filter.sent] = error
+            refused.add(chosen.filter.sent)
             others = [indexes.with_present(selection, timeout)] if is_widened else []
             others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
-            earlier = selection.as_in_0_3()
-            if not (others := [each for each in (*others, *earlier) if each.filter.sent not in refusals]):
+            if not (others := [each for each in others if each.filter.sent not in refused]):
                 raise _with_advice(error, selection) from None
             chosen = others[0]
-        else:
-            if probe is None and chosen in earlier:
-                warn_application(f"{COMPARED_AS_STORED} {selection.advice()}")
-            return result
 
 
 def _with_advice(error: InvalidRequest, selection: PlannedSelection) -> InvalidRequest:

@@ -29,8 +29,6 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.results import Aggregate
     from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
     from .._core.sample_rules import FieldUse
-    from .._models.model_indexes import ModelIndex
-    from .._models.model_shards import CollectionKeys
 
 SAMPLE_TIMEOUT_S = 2.0
 """Timeout for diagnostic requests. They also get at most a quarter of the call's timeout."""
@@ -274,32 +272,6 @@ class Diagnostics:
         for path in paths:
             if (advice := notation_advice(path)) and self._confirms_absence(path):
                 self._warn([f"the index reads one field named {path!r}: {advice}"])
-
-    def check_unique_indexes(self, model: type, wanted: "Iterable[ModelIndex]") -> None:
-        """Warns before a write through a model if one of its unique indexes is missing."""
-        new = [each for each in wanted if self._is_new("unique index", each.definition)]
-        if new and (existing := self._sampler.indexes()) is not None:
-            from .._models.model_checks import unique_index_mistakes
-
-            self._warn(unique_index_mistakes(model, new, existing))
-
-    def check_key_type(self, keys: "CollectionKeys", *, before_write: bool) -> None:
-        """Warns of keys that don't fit the `key_type`, before the nodes count or change records unseen by the client.
-
-        Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
-        """
-        kind = keys.key_type.kind
-        subject = (keys.indexed_prefix, kind)
-        if kind in (bytes, str) or subject in self.sender.check_history.passed:
-            return
-        if before_write or (self.is_enabled and self._is_new("key type", subject)):
-            from .._models.model_checks import key_type_mistakes
-
-            sample = self._sampler.outer_keys(keys.prefix)
-            mistakes = list(key_type_mistakes(keys, sample))
-            if sample and not mistakes:
-                self.sender.check_history.note_passed(subject)
-            self._warn(mistakes)
 
 
 class LookupDiagnostics(Diagnostics):

@@ -188,6 +188,7 @@ class StoredSource(QuerySource):
 
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
+    _check_aggregate: Callable[..., None] | None = None
 
     def __init__(
         self,
@@ -214,10 +215,13 @@ class StoredSource(QuerySource):
         self.set_selects_all(criteria.filter in ("", "{}"))
         pages.begin(page_token)
 
-    def for_view(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> Self:
+    def for_view(
+        self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]], check_aggregate: Callable[..., None]
+    ) -> Self:
         """Makes an unread source report keys without `key_prefix`, and records as `decoded` returns them."""
         self._key_prefix = key_prefix
         self._decoded = decoded
+        self._check_aggregate = check_aggregate
         self.convert = lambda match: decoded(match.record)
         return self
 
@@ -262,6 +266,8 @@ class StoredSource(QuerySource):
             raise
 
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
+        if self._check_aggregate is not None:
+            self._check_aggregate(measures, options.get("group_by", ()))
         wanted = self._criteria.filter or None
         return self._client.aggregate(measures, filter=wanted, **self._with_selection(options))
 

@@ -80,6 +80,11 @@ class Sampler:
             keys += self._first_page(pages) or []
         return keys
 
+    def outer_record(self, prefix: bytes, *, descending: bool) -> Record | None:
+        """Returns the first record under `prefix`, or the last one."""
+        pages = Pages(query=wire.scan_request(prefix, None, None), page_size=1, descending=descending)
+        return next(iter(self._first_page(pages) or ()), None)
+
     def entries(self, index: str) -> list[Match[None]] | None:
         request = wire.query_request(index, None, None, None, None)
         return self._first_page(Pages(query=request, page_size=SAMPLE_KEYS, with_records=False))

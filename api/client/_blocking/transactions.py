@@ -84,7 +84,7 @@ class KeySpace(Protocol[Decoded, Key]):
         self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
     ) -> bytes: ...
 
-    def _before_write(self) -> None: ...
+    def _before_write(self, whole_key: bytes) -> None: ...
 
     def _patched(self, record: Record, changes: Any, edits: Any, given: "Sequence[GivenObject]") -> bytes: ...
 
@@ -383,8 +383,8 @@ def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Record
     """Commits a run, or only validates it if it has no writes. Returns None on success."""
     if not reads.writes:
         return validate(client, reads, timeout)
-    for check in reads.before_commit:
-        check()
+    for key, check in reads.before_commit.items():
+        check(key)
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
     transaction = client.transact().when(*reads.comparisons(reads.read)).then(*reads.writes.values())
     done = transaction.commit(timeout=timeout)

@@ -6,7 +6,6 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import Protocol
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
 from ..._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
@@ -19,7 +18,7 @@ from ..._internal.indexes.index_definitions import (
     with_resolved_zone,
 )
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
-from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
+from ...errors import ChangeRefused, Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
 from .call_rules import check_index_fields
@@ -300,11 +299,12 @@ def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
     return have_other_transitions((index.filter or "", *index.fields), wanted)
 
 
-def warn_of_other_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
+def check_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
     if has_other_zones(index, wanted):
-        warn_application(
-            f"index {index.name!r} has other transitions of its zone than this machine's database, so it can be wrong "
-            f"for times at which they differ. On a machine with the newer database, {remedy}"
+        raise ChangeRefused(
+            Reason.CHANGE_REFUSED,
+            f"index {index.name!r} has other transitions of its zone than this machine's database, so it is wrong for "
+            f"times at which they differ. Give all machines the newer database, and then {remedy}",
         )
 
 

@@ -57,8 +57,8 @@ class ReadSet:
     def __init__(self, snapshot: Records, routing: Routing) -> None:
         self.read: dict[bytes, Record | None] = {}
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
-        self.before_commit: dict[Callable[[], Any], None] = {}
-        """The `before_write` of each view and collection through which the run has stored a value."""
+        self.before_commit: dict[bytes, Callable[[bytes], Any]] = {}
+        """For each key, the `_before_write` of the view or collection through which the run has stored it."""
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
         self.given: dict[bytes, list[GivenObject]] = {}
@@ -218,7 +218,9 @@ class ReadSet:
         known = self.writes.get(key) or self._stored(key)
         return None if known is None or isinstance(known, Delete) else known.value
 
-    def write(self, key: bytes, write: Set[bytes] | Delete, before_commit: Callable[[], Any] | None = None) -> None:
+    def write(
+        self, key: bytes, write: Set[bytes] | Delete, before_commit: Callable[[bytes], Any] | None = None
+    ) -> None:
         """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest."""
         self.check_open()
         earlier = self.writes.get(key)
@@ -233,7 +235,7 @@ class ReadSet:
             self._check_size_limits(writes=earlier is None)
             self.writes[key] = write
             if before_commit is not None:
-                self.before_commit[before_commit] = None
+                self.before_commit[key] = before_commit
 
     @property
     def is_consistent(self) -> bool:

@@ -3,9 +3,8 @@
 Python compares them as a clock shows them. The nodes compare moments, and take a skipped 02:30 for 03:30.
 
 The two orders differ only within the skipped interval and the equally long interval after it. If an operand without an
-offset lies there, the client rechecks the stored times in those intervals, and a range through an index warns. A
-sorted page warns if it contains a skipped time, or if it ascends, ends there and may have a successor. An aggregate
-whose key or extreme lies there counts the skipped times among its candidates, and warns if it finds one.
+offset lies there, an index is read over both intervals, and the client rechecks their stored times. An order or an
+aggregate that reaches those intervals looks for a skipped time, and raises if one can have changed its result.
 """
 
 from bisect import bisect_left
@@ -13,7 +12,6 @@ from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, time, timedelta, tim
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.time_zones import TimeZone
 
@@ -39,6 +37,10 @@ class ClockGap(NamedTuple):
     def doubled(self) -> "ClockGap":
         """The gap plus the equally long interval after it, to which the nodes shift the skipped times."""
         return ClockGap(self.start, self.end + (self.end - self.start))
+
+    @property
+    def following(self) -> "ClockGap":
+        return ClockGap(self.end, self.doubled.end)
 
     def stored_texts(self) -> list[dict[str, Any]]:
         """Filter operators of which one matches each stored naive time in this interval."""
@@ -102,15 +104,16 @@ def has_nanoseconds(value: object) -> bool:
     return bool(getattr(value, "nanosecond", 0))
 
 
-def warn_of_bound(label: str) -> None:
-    warn_application(
-        f"an index can misplace {label} against a time in or just after an hour that the clocks skip, or with "
-        "nanoseconds: give a time with an offset and whole microseconds, or use the filter of a scan"
-    )
+def covering_bound(gap: ClockGap, *, is_lower: bool) -> datetime:
+    """An inclusive bound for an index, which covers all times that it may misplace against a bound near the gap."""
+    return gap.start if is_lower else gap.doubled.end
 
 
-def warn_of_skipped(label: str) -> None:
-    warn_application(
-        f"this result can depend on a {label} that the clocks skip, which the nodes interpret as a later time: "
-        "check() lists such records, and a time that is stored with its offset is always correct"
-    )
+NEAR_GAP = (
+    "is compared with a time that has nanoseconds, or is in or just after an hour that the clocks skip, where an index "
+    "can misplace it: give a time with an offset and whole microseconds, or use the filter of a scan"
+)
+SKIPPED = (
+    "has a time that the clocks skip, which the nodes take for a later one, so the result could be wrong: check() "
+    "lists such records. Correct them, or store times with their offset"
+)

@@ -4,19 +4,17 @@ An index holds what is stored, whereas `get` returns what the model makes of it.
 differ, a check looks up the values of the loaded object among the index entries that the record yields.
 """
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ..._internal.application_warnings import warn_application
-from ..._internal.filters.parsing import Filter, parse_filter
+from ..._internal.filters.parsing import Filter
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
-from ...errors import InvalidRequest, format_key
+from ...errors import Conflict, InvalidRequest, Reason, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
 from ..results import Record
 from .clock_gaps import gap_at
@@ -24,7 +22,7 @@ from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import descriptor_at, is_naive
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_loading import load_model, outdated_computed, written_json
-from .model_partial_indexes import possible_texts
+from .model_operands import is_indexed_as_shown
 from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
@@ -39,7 +37,7 @@ INDEXED_OTHERWISE = (
     f"text. At feature level 3, {REBUILD}"
 )
 WRITTEN_OTHERWISE = (
-    "the model does not write the value as it shows it, as with a serializer, an excluded field or a union. "
+    "the model does not write the value as it shows it, as with an excluded field or a union. "
     "Index a field that is stored as it is shown, or query for the stored value with Client.find"
 )
 
@@ -83,15 +81,17 @@ class RecordChecker:
             found = existing.get(index.definition.name)
             if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
                 self._definitions[name] = definition_of(found)
-        # A query sends each text that the filter of an index may have, whichever it has in the cluster.
-        self._sent_filters = {
-            name: [parse_filter(each) for each in possible_texts(keys.model, index.filter)]
-            for name, index in indexes.items()
-            if index.filter
-        }
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """Returns the problems of a record, at most one for each index."""
+        return self._problems(record, with_skipped_times=True)
+
+    def miss(self, record: Record) -> RecordProblem | None:
+        """The first problem for which queries would leave out a record. They notice skipped times themselves."""
+        problems = self._problems(record, with_skipped_times=False)
+        return next((each for each in problems if each.index is not None or self._misplacement(record)), None)
+
+    def _problems(self, record: Record, *, with_skipped_times: bool) -> list[RecordProblem]:
         key = record.key.removeprefix(self._keys.prefix)
         try:
             self._keys.own(record.key)  # raises for a key of another type
@@ -110,7 +110,7 @@ class RecordChecker:
         found = []
         for name, index in self._indexes.items():
             matching = self._definitions[name].filter
-            if any(is_left_out(each, record.value, value) for each in (matching, *self._sent_filters.get(name, ()))):
+            if any(is_left_out(each, record.value, value) for each in (matching, index.definition.filter)):
                 found.append(left_out(name, key, record))
             elif not any(each is None or each.matches(record.value) for each in (matching, index.definition.filter)):
                 continue  # a query that meets the declared filter also relies on the fields
@@ -118,7 +118,9 @@ class RecordChecker:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
                 found.append(RecordProblem(key, field.path, message, name))
-            elif path := next((it.path for it in index.fields.values() if has_skipped_time(it, value)), None):
+            elif with_skipped_times and (
+                path := next((it.path for it in index.fields.values() if has_skipped_time(it, value)), None)
+            ):
                 problem = f"index {name!r} has {format_key(record.key)} under a later time than its {path!r}"
                 found.append(
                     RecordProblem(key, path, f"{problem}, which the clocks of the zone skip: correct it", name)
@@ -140,33 +142,8 @@ class RecordChecker:
                     yield RecordProblem(key, field.path, f"{problem}: {OUTDATED}", definition.name)
                     break
 
-    def misplacement(self, record: Record) -> str | None:
+    def _misplacement(self, record: Record) -> str | None:
         return misplacement(self._keys, record) if isinstance(self._keys, ShardedKeys) else None
-
-
-class MissedRecords:
-    """Counts the records that indexes miss, for one warning about each index, and one about the shard key."""
-
-    def __init__(self, checker: RecordChecker) -> None:
-        self._checker = checker
-        self._examined = 0
-        self._counts: Counter[str | None] = Counter()  # by index; None stands for the shard key
-        self._examples: dict[str | None, str] = {}
-
-    def add(self, records: Sequence[Record]) -> None:
-        self._examined += len(records)
-        for record in records:
-            for problem in self._checker.problems(record):
-                if problem.index is not None or self._checker.misplacement(record):
-                    self._counts[problem.index] += 1
-                    self._examples.setdefault(problem.index, problem.message)
-
-    def warn(self) -> None:
-        for name, count in self._counts.items():
-            warn_application(
-                f"queries miss {count} of {self._examined} records that were examined; check() lists all. "
-                f"For example, {self._examples[name]}"
-            )
 
 
 class SelectedEntries:
@@ -249,8 +226,14 @@ def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, tex
     for place, field in enumerate(index.fields.values()):
         shown = shown_values(field, value)
         if place == 0 and not shown:  # an index has no entries for None
-            return None
-        if any(map(stored_values(definition, place, text).isdisjoint, shown)):
+            has_other_default = stored_values(definition, 0, text) and not stored_values(index.definition, 0, text)
+            return field if has_other_default else None
+        stored = stored_values(definition, place, text)
+        if is_indexed_as_shown(descriptor_at(index.model, field.names), field.values_in(value)):
+            if any(map(stored.isdisjoint, shown)):
+                return field
+        # A query looks for what the serializer writes, and `find` refuses the value.
+        elif has_json_form(value) and not stored_values(index.definition, place, written_json(value)) <= stored:
             return field
     return None
 
@@ -289,34 +272,39 @@ def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[b
     return derived_values(definition.of_one_field(place), text) or set()
 
 
-def unique_index_mistakes(
-    model: type, wanted: Iterable[ModelIndex], existing: Mapping[str, DeclaredIndex]
-) -> Iterator[str]:
-    for index in wanted:
-        found = existing.get(index.definition.name)
-        remedy = "ensure_indexes()"
-        if found is None or found.state == "DROPPING":
-            problem = "does not exist"
-        elif not index.is_served_by(found):
-            problem, remedy = "has another definition", "rebuild_indexes()"
-        elif found.state == "FAILED":
-            problem = "has failed"
-        else:
-            continue
-        yield (
-            f"{model.__name__} declares the unique index {index.definition.name!r}, which {problem}, "
-            f"so duplicates are stored: call {remedy} before the first write"
-        )
+def check_before_write(model: type, index: ModelIndex, found: DeclaredIndex | None) -> None:
+    """Raises unless the existing index of that name enforces a unique `index`, and agrees about the shard key."""
+    if found is not None and found.state == "DROPPING":
+        found = None
+    if (
+        found is not None
+        and (index.is_sharded_as(found) or index.definition.unique)
+        and not index.takes_same_values(found)
+    ):
+        index.check_definition(found)
+    if not index.definition.unique:
+        return
+    if found is None:
+        problem = "does not exist: call ensure_indexes() before the first write"
+    elif found.state == "BUILDING":
+        problem = "is still being built: call ensure_indexes(), which waits for it"
+    elif found.state == "FAILED":
+        problem = "has failed: delete or migrate() the records that ensure_indexes() names, and call it again"
+    else:
+        return
+    name = index.definition.name
+    message = f"the write could store a duplicate, because the unique index {name!r} of {model.__name__} {problem}"
+    raise Conflict(Reason.INDEX_NOT_READY, message)
 
 
-def key_type_mistakes(keys: CollectionKeys, sample: Iterable[bytes]) -> Iterator[str]:
+def check_key_types(keys: CollectionKeys, sample: Iterable[bytes]) -> None:
     for key in sample:
         try:
             keys.own(key)
         except ModelMismatch:
-            yield (
+            raise ModelMismatch(
                 f"{format_key(key)} lies in the collection of {keys.model.__name__}, but its key is not a valid "
-                f"{keys.key_type.kind.__name__}. Counts, deletes and patches by a filter include such records: "
-                "check() lists them"
-            )
-            return
+                f"{keys.key_type.kind.__name__}, and the call could count or change it. check() lists such records: "
+                "move or delete them, or use a collection without key_type",
+                key=key,
+            ) from None

@@ -39,7 +39,6 @@ from ..._internal.filters.evaluation import compiled
 from ..._internal.filters.parsing import (
     COMPILED,
     ConditionParser,
-    filter_text,
     invalid_filter,
     parse_filter,
     parse_json,
@@ -193,11 +192,6 @@ class ObjectTests:
     def of_filter(self, given: Any, base: Path = ()) -> Test:
         with limited_depth():
             return self._compiled(ConditionParser().of_filter(self._placeholders.of_filter(given)), base)
-
-    def of_values(self, given: Any) -> Test:
-        """Like `of_filter`, but an operand of its field's type is never a stored form."""
-        self._takes_stored_forms = False
-        return self.of_filter(given)
 
     def of_elements(self, names: Path, given: Filter) -> Test:
         """The test of `remove_where`, for an element of the list with these names."""
@@ -375,14 +369,6 @@ def _type_of(field: FieldDescriptor, shown: Any) -> str | None:
 def _is_among(field: FieldDescriptor, wanted: frozenset[Any], shown: Any) -> bool:
     value = comparable(as_declared(shown, field.kinds) if type(shown) is bool else shown)
     return isinstance(value, _HASHED) and not isinstance(value, bool) and not is_nan(value) and value in wanted
-
-
-def check_is_not_shown(field: FieldDescriptor, text: str, value: Any, written: bytes) -> None:
-    """Raises if an object shows the very string that was taken for a stored form, which `$ne` would wrongly select."""
-    is_text = partial(_is_among, field, frozenset([text]))
-    is_shown = any(_holds_for_it_or_an_element(is_text, each) for each in shown_at(value, field.names))
-    if is_shown and not parse_filter(filter_text({field.stored: text})).matches(written):
-        raise field.error(f"is {text!r}, which may also be the stored form of another: give what its serializer writes")
 
 
 def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:

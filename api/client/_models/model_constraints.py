@@ -1,6 +1,6 @@
 """Finds the constraints and indexes that a model declares for another library, which a collection does not enforce.
 
-They are reported rather than adopted: a new unique index could fail on existing records. No such library is imported.
+They are refused rather than adopted: a new unique index could fail on existing records. No such library is imported.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -54,8 +54,8 @@ class Constraint(NamedTuple):
         remedy = {
             INDEX: f"add {index}) to __indexes__",
             UNIQUE: f"add {index}, unique=True) to __indexes__",
-            PRIMARY_KEY: "assign it yourself, and use it as the record's key",
-        }.get(self.kind, "check it in a transaction")
+            PRIMARY_KEY: "use the value as the record's key instead",
+        }.get(self.kind, "check it in a transaction instead")
         return f"the {self.kind} on {names} ({remedy})"
 
 

@@ -4,9 +4,8 @@ from contextlib import suppress
 
 from ..._internal.application_warnings import warn_application
 from .model_computed import declared_computed, stored_computed
-from .model_constraints import ignored_constraints
-from .model_descriptors import NotStored
-from .model_filters import earlier_filter, stored_filter
+from .model_constraints import INDEX, ignored_constraints
+from .model_filters import stored_filter
 from .model_indexes import Index, ModelIndex
 from .models import ModelMismatch
 
@@ -23,29 +22,21 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
         if each.name in indexes:
             raise ModelMismatch(f"{model.__name__} declares the index {each.name!r} twice")
         try:
-            text, earlier = filter_texts(model, each)
+            text = "" if each.filter is None else stored_filter(model, each.filter)
         except ModelMismatch as error:
             raise ModelMismatch(f"the filter of index {each.name!r}: {error}", error.field) from None
         name = index_prefix + each.name
-        indexes[each.name] = ModelIndex(
-            model=model, declared=each, name=name, prefix=prefix, filter_text=text, earlier_filter_text=earlier
-        )
+        indexes[each.name] = ModelIndex(model=model, declared=each, name=name, prefix=prefix, filter_text=text)
     with suppress(NameError):  # a model may refer to a class that is defined later
-        if ignored := ignored_constraints(model):
-            warn_application(f"Ringhold ignores these declarations of {model.__name__}: {'; '.join(map(str, ignored))}")
+        if ignored := [str(each) for each in ignored_constraints(model) if each.kind == INDEX]:
+            warn_application(f"queries of {model.__name__} may be slow, because Ringhold ignores {'; '.join(ignored)}")
     return indexes
 
 
-def filter_texts(model: type, index: Index) -> tuple[str, str]:
-    """The stored filter of an index, and the form that version 0.3.0 declared, whose applications must still start."""
-    if index.filter is None:
-        return "", ""
-    earlier = earlier_filter(model, index.filter)
-    try:
-        text = stored_filter(model, index.filter)
-    except NotStored as error:
-        if earlier is None:
-            raise
-        warn_application(f"the filter of index {index.name!r} tests what is stored, and not the objects: {error}")
-        text = earlier
-    return text, earlier or text
+def check_constraints(model: type) -> None:
+    """Raises ModelMismatch if a write could break a constraint that the model declares for another library."""
+    if ignored := [str(each) for each in ignored_constraints(model) if each.kind != INDEX]:
+        raise ModelMismatch(
+            f"Ringhold would not enforce these declarations of {model.__name__}, so replace or remove them: "
+            + "; ".join(ignored)
+        )

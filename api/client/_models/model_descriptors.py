@@ -207,7 +207,8 @@ class FieldDescriptor:
         self.classes = {it if isinstance(it, type) else type(it) for kind in self.kinds for it in choices_of(kind)}
         """The classes of the values, also for an enum or a literal."""
         self.has_serializer = any(map(has_serializer, self._fields))
-        if any(each.is_computed for each in self._fields):
+        self.is_computed = any(each.is_computed for each in self._fields)
+        if self.is_computed:
             self._enter_computed(model, named)
         self.is_untyped = not self.kinds or Any in self.kinds
         is_numeric = bool(self.kinds) and all(map(is_number, self.kinds))

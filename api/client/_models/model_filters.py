@@ -7,11 +7,8 @@ both bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidReq
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import date
-from decimal import Decimal
 from itertools import dropwhile
 from typing import Any
-from uuid import UUID
 
 import msgspec
 
@@ -20,7 +17,6 @@ from ..._internal.filters.parsing import invalid_filter, parse_filter
 from ..operations import Filter
 from .model_conditions import (
     LISTS,
-    ORDERS,
     PLAIN,
     decoded_filter,
     has_operators,
@@ -29,33 +25,19 @@ from .model_conditions import (
     tests_the_element,
 )
 from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
-from .model_operands import in_declared_zone, meant_in_filter, stored_operand, untyped
+from .model_operands import BOUNDS, in_declared_zone, meant_in_filter, stored_operand
 from .model_paths import as_declared
-from .models import ModelMismatch, encoded_by_hook
+from .models import encoded_by_hook
 
-BOUNDS = frozenset(ORDERS)
 OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 
 _encode = msgspec.json.Encoder(decimal_format="number", enc_hook=encoded_by_hook).encode
 
 
 def stored_filter(model: type, given: Filter) -> str:
-    return text_of(_translated(Translation(model), given))
-
-
-def earlier_filter(model: type, given: Filter, *further: Written) -> str | None:
-    """Translates as version 0.3.0 did, for its page tokens and partial indexes. None if it refused the filter."""
-    try:
-        written = _translated(EarlierTranslation(model), given)
-    except ModelMismatch:
-        return None
-    return text_of(all_of([written, *further]) if further else written)
-
-
-def _translated(translation: "Translation", given: Filter) -> Written:
     with limited_depth():
-        translated: Written = translation.of_filter(decoded_filter(given))
-    return translated
+        written = Translation(model).of_filter(decoded_filter(given))
+    return text_of(written)
 
 
 def text_of(written: Written) -> str:
@@ -295,25 +277,3 @@ class Translation:
         if name == "$all" and argument:
             return all_of([self._in_elements(array, steps, each) for each in _single_tests(operator)])
         return {array: {"$elemMatch": self.of_steps((), steps, operator)}}
-
-
-class EarlierTranslation(Translation):
-    """The translation of version 0.3.0, which sent `$exists` and operands of fields with serializers unchanged."""
-
-    def _steps_to(self, field: FieldDescriptor) -> list[Step]:
-        """Up to version 0.9.0, a default of 0 did not count as false."""
-        return field.steps
-
-    def _tests_in(self, steps: Sequence[Step], operators: Written) -> list[Written]:
-        """Up to version 0.4.0, a default counted only if it met the whole condition."""
-        return [operators]
-
-    def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
-        return operators
-
-    def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
-        if not field.has_serializer:
-            return stored_operand(field, meant_in_filter(field, name, given), is_bound=name in BOUNDS)
-        if isinstance(given, date | UUID | Decimal):
-            raise field.not_stored("has a serializer")
-        return untyped(given)

@@ -11,7 +11,6 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import (
@@ -30,7 +29,7 @@ from ..._internal.pickles import loads_earlier_pickles
 from ..._internal.subclasses import Exact, base_value
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
-from .._core.declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
+from .._core.declared_indexes import DeclaredIndex, check_zones, definition_of, definition_text, has_other_zones
 from .._core.wire import CheckedTuple
 from .._core.zone_advice import with_model_remedy
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
@@ -42,7 +41,6 @@ from .models import (
     ModelField,
     ModelMismatch,
     element_types,
-    has_wrapper,
     is_mapping,
     is_model,
     is_pydantic,
@@ -140,13 +138,11 @@ class ModelIndexField:
             if conversion or not any(map(may_be_text, self._kinds)):
                 raise self._error("is not a string, so it can't be case-insensitive")
             conversion = Conversion.CASELESS
-        self.text_of_0_2 = ".".join(map(outdated_name, steps)) + (f":{conversion}" if conversion else "")
         self.written = IndexField(
             parse_path(".".join(escaped_name(each.stored_name) for each in steps if each.stored_name) or path),
             conversion,
             parse_zone(zone) if zone and conversion is Conversion.DATETIME else None,
         )
-        self._has_wrapper = steps[-1].is_generic or has_wrapper(steps[-1].annotation)
         self._is_number = bool(self._kinds) and all(map(is_number, self._kinds))
         if self._is_number and reads_numbers_from_text([field for each in choices for field in each]):
             conversion = Conversion.NUMBER
@@ -161,12 +157,6 @@ class ModelIndexField:
         if not converts_alike or not are_alike(other.zone, written.zone) or len(other.steps) != len(written.steps):
             return False
         return all(own.member_names[0] in its.member_names for own, its in zip(written.steps, other.steps, strict=True))
-
-    def is_as_in_0_4(self, other: IndexField) -> bool:
-        """Like `is_found_by`, but allows for version 0.4.0, which gave a type like `Final[Decimal]` no conversion."""
-        if self._has_wrapper and other.conversion is None and self.written.is_typed:
-            other = replace(other, conversion=self.written.conversion, zone=self.written.zone)
-        return self.is_found_by(other)
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
@@ -226,8 +216,6 @@ class ModelIndexField:
     def _index_value(self, value: Any) -> Any:
         if (value := base_value(value, self._kinds)) is None:
             return None
-        if isinstance(value, str) and self._has_wrapper and self.written.is_typed and not self.written.zone:
-            return value  # the nodes convert it, unless the index is still that of version 0.4.0, which has strings
         if isinstance(value, str) and self.written.conversion and self.written.is_typed:
             try:
                 zone = self.written.zone
@@ -248,12 +236,6 @@ class ModelIndexField:
 
 def kinds_of(field: ModelField) -> list[Any]:
     return [PYDANTIC_TIMES.get(getattr(each, "__name__", ""), each) for each in element_types(field.annotation)]
-
-
-def outdated_name(field: ModelField) -> str:
-    """The stored name in version 0.2.0, which missed root models and the aliases of dataclasses and TypedDicts."""
-    has_aliases = is_pydantic(field.owner) or issubclass(field.owner, msgspec.Struct)
-    return (has_aliases and field.stored_name) or field.name
 
 
 def conversion_of(kind: Any) -> Conversion | None:
@@ -296,19 +278,9 @@ def fits(value: object, kind: Any) -> bool:
 class ModelIndex:
     """An index of a model, with its `definition` in the cluster. Raises ModelMismatch and InvalidRequest."""
 
-    def __init__(
-        self,
-        *,
-        model: type,
-        declared: Index,
-        name: str,
-        prefix: bytes,
-        filter_text: str = "",
-        earlier_filter_text: str = "",
-    ) -> None:
-        """`filter_text` is the declared filter for stored records, and `earlier_filter_text` its form in 0.3.0."""
+    def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes, filter_text: str = "") -> None:
+        """`filter_text` is the declared filter for stored records."""
         self.filter = declared.filter
-        self._earlier_filter_text = earlier_filter_text
         self._label = f"index {declared.name!r} of {model.__name__}"
         paths = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
         try:
@@ -330,7 +302,7 @@ class ModelIndex:
             raise ModelMismatch(
                 f"{self._label} has a zone, but no field of the type datetime; NaiveDatetime takes none"
             )
-        self._model = model
+        self.model = model
 
     def fields_under(self, rules: int) -> tuple[str, ...]:
         """The field definitions under `rules`. The first rules use those of 0.2.0, whose clients accept no others."""
@@ -365,49 +337,47 @@ class ModelIndex:
     def _has_same_filter(self, found: DeclaredIndex) -> bool:
         return by_name(found.filter or "") == by_name(self.definition.filter_text)
 
-    def _has_fields_of_0_4(self, found: DeclaredIndex) -> bool:
-        fields = definition_of(found).fields
-        return len(fields) == len(self.fields) and all(map(ModelIndexField.is_as_in_0_4, self.fields.values(), fields))
-
     def is_current(self, found: DeclaredIndex) -> bool:
         if has_other_zones(found, self.definition.texts):
             return False
         has_fields = [*map(by_name, found.fields)] == [*map(by_name, self.fields_under(LATEST_RULES))]
         return self.is_served_by(found) and has_fields and found.rules >= LATEST_RULES
 
-    def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
-        """Raises ChangeRefused for another index than this one, and warns of one that may miss records."""
+    def check_definition(self, found: DeclaredIndex) -> None:
+        """Raises ChangeRefused unless an existing index finds the records that the model writes."""
         wanted = self.definition
-        fields = self.fields_under(max(latest_rules, found.rules))
-        is_alike = self._has_same_records(found) and self._has_same_directions(found)
-        if is_alike and [*map(by_name, found.fields)] == [*map(by_name, fields)]:
-            warn_of_other_zones(found, wanted.texts, REBUILD)
+        if self.takes_same_values(found):
+            check_zones(found, wanted.texts, REBUILD)
             return
+        remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
+        if found.prefix == wanted.prefix:
+            remedy += f". To replace it while it serves, {REBUILD}"
+        elif found.prefix + b"{" == wanted.prefix:
+            remedy += f". If the collection has got a shard key, and its records are moved, {REBUILD}"
+        elif self.is_sharded_as(found):
+            remedy = "It belongs to a collection with a shard key: give this collection the same shard_key"
+        raise ChangeRefused(Reason.CHANGE_REFUSED, f"{self.difference_from(found)}. {remedy}")
+
+    def takes_same_values(self, found: DeclaredIndex) -> bool:
+        return self.is_served_by(found) or self._lacks_only_zone(found)
+
+    def is_sharded_as(self, found: DeclaredIndex) -> bool:
+        """Whether the existing index is that of a collection with a shard key, although this one has none."""
+        return found.prefix == self.definition.prefix + b"{"
+
+    def may_misread_old_records(self, found: DeclaredIndex, latest_rules: int) -> bool:
+        """Whether an index that passes `check_definition` has other defaults, former names or number conversions.
+
+        That alone must not stop an application: during a deployment, the index can fit only one of two models.
+        """
+        fields = self.fields_under(max(latest_rules, found.rules))
+        return self.is_served_by(found) and [*map(by_name, found.fields)] != [*map(by_name, fields)]
+
+    def difference_from(self, found: DeclaredIndex) -> str:
+        wanted = self.definition
         has = definition_text(found.fields, found.prefix, unique=found.unique, filter=found.filter)
-        needs = definition_text(fields, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
-        problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
-        # A changed default must not stop an application: during a deployment, the index can fit only one of two models.
-        if self.is_served_by(found):
-            effect = "It can be wrong for records that lack a field, or have a former name or a number as text"
-        elif self._lacks_only_zone(found):
-            effect = "It has no zone, so it still refuses datetimes that have none"
-        elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):
-            effect = "It has a path that the model does not write, so it misses the records"
-        elif is_alike and self._has_fields_of_0_4(found):
-            effect = "An earlier version has declared it without the conversion of a field, so it misses records"
-        elif found.filter == self._earlier_filter_text and self.is_served_by(replace(found, filter=wanted.filter_text)):
-            effect = "An earlier version has declared it with a filter that tests what is stored, and not the objects"
-        else:
-            remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
-            if found.prefix == wanted.prefix:
-                remedy += f". To replace it while it serves, {REBUILD}"
-            elif found.prefix + b"{" == wanted.prefix:
-                remedy += f". If the collection has got a shard key, and its records are moved, {REBUILD}"
-            elif found.prefix == wanted.prefix + b"{":
-                remedy = "It belongs to a collection with a shard key: give this collection the same shard_key"
-            raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
-        clients = "of version 0.2.0 or with another model" if found.rules == FIRST_RULES else "with another model"
-        warn_application(f"{problem}. {effect}. When no client {clients} is left, {REBUILD}")
+        needs = definition_text(wanted.field_texts, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
+        return f"index {found.name!r} has another definition: {has}, but {self.model.__name__} needs {needs}"
 
     def _lacks_only_zone(self, found: DeclaredIndex) -> bool:
         """Whether the model has added a zone. The index is then still right for every record that it accepts."""
@@ -425,13 +395,13 @@ class ModelIndex:
         if folds_more or not self._has_same_filter(found):
             raise ChangeRefused(
                 Reason.CHANGE_REFUSED,
-                f"index {found.name!r} has another filter or more :caseless fields than {self._model.__name__} "
+                f"index {found.name!r} has another filter or more :caseless fields than {self.model.__name__} "
                 f"declares, so other records could be deleted than are meant. First {REBUILD}",
             )
         if has_other_zones(found, self.definition.texts):
             raise ChangeRefused(
                 Reason.CHANGE_REFUSED,
-                f"index {found.name!r} has other transitions of a zone than {self._model.__name__} has on this "
+                f"index {found.name!r} has other transitions of a zone than {self.model.__name__} has on this "
                 f"machine, so other records could be deleted than are meant. First {REBUILD}",
             )
         declared = [by_name(str(each)) for each in self.definition.fields]
@@ -440,7 +410,7 @@ class ModelIndex:
                 raise ChangeRefused(
                     Reason.CHANGE_REFUSED,
                     f"index {found.name!r} has the field {field}, whose default or former names differ from "
-                    f"{self._model.__name__}, so other records could be deleted than are meant. First {REBUILD}",
+                    f"{self.model.__name__}, so other records could be deleted than are meant. First {REBUILD}",
                 )
 
     def selection(self, given: ModelSelection) -> IndexSelection:

@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Text, python_scalar, to_bytes, wrong_type
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey
@@ -53,8 +52,9 @@ def bound_text(name: str, bound: AnyKey) -> Text:
     return key_bytes(bound, name)
 
 
-def warn_of_text_order() -> None:
-    warn_application(f'int {TEXT_ORDER}. {BY_FIELD}. If any order will do, call scan(prefix="")')
+def text_order_error() -> ModelMismatch:
+    """The error for a scan that asks for the first or last of its integer keys."""
+    return ModelMismatch(f'int {TEXT_ORDER}. {BY_FIELD}. If the order of the strings will do, pass prefix=""')
 
 
 class KeyType:

@@ -7,7 +7,6 @@ from typing import Any
 
 import msgspec
 
-from ..._internal.application_warnings import warn_application
 from .model_annotations import decoded_class, explained, of_model
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
@@ -100,10 +99,9 @@ def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComp
     return [each for each in fields if each.stored_in(document) != each.stored_in(expected)]
 
 
-def warn_if_outdated(model: type, stored: bytes) -> bool:
-    """Warns if a record that a query has read has `outdated_computed` fields, and returns whether it has."""
-    if not (fields := stored_computed(model)):
-        return False
+def check_computed(model: type, stored: bytes) -> None:
+    """Refuses a record with `outdated_computed` fields, which shows that their indexes miss or misplace records."""
+    fields = stored_computed(model)
     value = load_model(model, stored)  # the application's object must not get a cached property
     with suppress(*COMPUTING_ERRORS):  # most records are as the model writes them, and need not be written again
         document = parsed(stored.removeprefix(BOM_UTF8))
@@ -111,11 +109,10 @@ def warn_if_outdated(model: type, stored: bytes) -> bool:
         for each in fields:
             each.add_to(document, value)
         if before == [each.stored_in(document) for each in fields]:
-            return False
-    outdated = outdated_computed(model, stored, value)
-    for each in outdated:
-        warn_application(
-            f"a record lacks the current value of the computed field {model.__name__}.{each.path}, so queries by its "
-            "index miss or misplace such records: check() lists them, and migrate() fixes them"
+            return
+    for each in outdated_computed(model, stored, value):
+        raise ModelMismatch(
+            f"the computed field {model.__name__}.{each.path} is not stored with its current value, so its index "
+            "misses or misplaces such records: check() lists them, and migrate() fixes them",
+            each.path,
         )
-    return bool(outdated)

@@ -17,7 +17,6 @@ from enum import Enum
 from typing import Any, get_origin
 from uuid import UUID
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
@@ -28,12 +27,14 @@ from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
 from .._core.zone_advice import with_model_remedy
-from .clock_gaps import clock_time, gap_at, has_nanoseconds, in_zone
+from .clock_gaps import clock_time, covering_bound, gap_at, has_nanoseconds, in_zone
 from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits
 from .model_stored_forms import Form, form_of
 from .models import ModelMismatch, is_mapping
 from .plain_models import json_form, loaded_as
+
+BOUNDS = frozenset({"$lt", "$lte", "$gt", "$gte"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,36 +93,33 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
     return value
 
 
-def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMismatch]:
-    """Warns of operands that are taken as stored forms. Returns errors for those too unclear for a delete or patch."""
-    stored = [(field, meant) for field, meant in uses if isinstance(meant, Serialized)]
-    for field in dict.fromkeys(field for field, meant in stored if meant.form is not Form.STORED):
-        warn_of_stored_form(field)
-    clear = {field for field, meant in stored if meant.form is Form.LOOKALIKE and not field.has_other_unit}
-    errors = []
-    for field, meant in stored:
-        if meant.form is Form.UNCLEAR and field not in clear:
-            remedy = "a Decimal in the unit of the object, or " if field.has_other_unit else ""
-            problem = f"has a serializer, so {meant.written} could mean the value or what is stored"
-            errors.append(field.error(f"{problem}: give {remedy}a whole value as the model writes it"))
-    return errors
+def check_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> None:
+    """Refuses an operand that could mean the value of the object as well as a stored form."""
+    for field, meant in uses:
+        if isinstance(meant, Serialized) and meant.form is Form.AMBIGUOUS:
+            raise ambiguity(field, meant.written)
 
 
-def warn_of_entries(field: FieldDescriptor, values: Iterable[Any]) -> None:
-    """Warns if values that are looked up in an index unchanged may differ from what the serializer stores."""
-    if field.is_untyped or not field.is_recoded:
-        return
+def ambiguity(field: FieldDescriptor, operand: Any) -> ModelMismatch:
+    if field.has_other_unit:
+        remedy = "give a Decimal in the unit of the object"
+    elif field.classes <= {Decimal, Exact.datetime}:
+        remedy = "give an object of the field's type"
+    else:
+        remedy = "test the objects yourself"
+    return field.error(
+        f"has a serializer, so {operand!r} could mean the value or what is stored: {remedy}, or select by what is "
+        "stored with the client's own method"
+    )
+
+
+def is_indexed_as_shown(field: FieldDescriptor, values: Iterable[Any]) -> bool:
+    """Whether an index has these values of objects as they are, so that `find` can look them up unchanged."""
+    if field.is_untyped or not field.is_written_by_code:
+        return True
     with suppress(ModelMismatch):  # no filter takes such a value, so there is no usual form to compare with
-        if any(is_form_unknown(field, each) or not _is_written_as_usual(field, each) for each in values):
-            warn_application(
-                f"the index has {field.label} as its serializer writes it, so the value of an object may not find it: "
-                "index a field that is stored as it is shown, or give the stored value to the client's own method"
-            )
-
-
-def warn_of_stored_form(field: FieldDescriptor) -> None:
-    remedy = ". A Decimal is in the unit of the object" if field.has_other_unit else ""
-    warn_application(f"{field.label} is compared as its serializer writes it, and not as the object has it{remedy}")
+        return all(not is_form_unknown(field, each) and _is_written_as_usual(field, each) for each in values)
+    return True
 
 
 def is_form_unknown(field: FieldDescriptor, meant: Any) -> bool:
@@ -329,6 +327,24 @@ def misjudged_times(field: FieldDescriptor, meant: Any) -> list[Written]:
     if has_nanoseconds(meant):
         operators.append({"$eq": time_operand(field, meant)})
     return [doubt for each in operators for doubt in field.with_value(each)]
+
+
+def covering_operators(field: FieldDescriptor, operators: Written) -> Written:
+    """Extends the bounds for an index by the times that it may misplace against them. The client tests the objects."""
+    covering: Written = {}
+    for name, given in operators.items():
+        if name == "$elemMatch" and all(each in BOUNDS for each in given):
+            covering[name] = covering_operators(field, given)
+        elif name not in BOUNDS or not misjudged_times(field, meant := meant_by(field, given)):
+            covering[name] = given
+        else:
+            is_lower = name in ("$gt", "$gte")
+            bound = given
+            if gap := gap_at(*on_the_clock(field, meant)):
+                bound = covering_bound(gap, is_lower=is_lower)
+                bound = {**given, "$date": bound.isoformat()} if isinstance(given, Mapping) else bound
+            covering["$gte" if is_lower else "$lte"] = bound
+    return covering
 
 
 def _midnights_near(field: FieldDescriptor, day: date) -> list[Written] | None:

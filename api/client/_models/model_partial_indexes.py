@@ -12,10 +12,9 @@ from typing import Any
 from ..._internal.filters.conditions import And, Condition, follows_from, paths_of
 from ..._internal.filters.parsing import parse_filter
 from ...errors import InvalidRequest
-from ..operations import Filter
 from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import NotStored, Written
-from .model_filters import Translation, all_of, earlier_filter, stored_filter, text_of
+from .model_filters import Translation, all_of, text_of
 from .model_indexed_parts import IndexedParts, IndexedPaths
 
 
@@ -96,14 +95,6 @@ def _selects_by(path: str, given: Mapping[str, Any]) -> bool:
         all(_selects_by(path, each) for each in condition) if name == "$or" else first.of(name, condition)
         for name, condition in _required(given)
     )
-
-
-def possible_texts(model: type, declared: Filter) -> list[str]:
-    """The stored forms that an index's filter may have: that of version 0.3.0, and the current one."""
-    texts = [earlier_filter(model, declared)]
-    with suppress(NotStored):  # then the index has the earlier text
-        texts.append(stored_filter(model, declared))
-    return list(dict.fromkeys(filter(None, texts)))
 
 
 def with_filters(sent: Written, texts: Sequence[str]) -> Written:

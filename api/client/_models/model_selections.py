@@ -8,8 +8,7 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 
 import json
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from copy import copy
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 from functools import partial
@@ -17,7 +16,6 @@ from itertools import starmap
 from typing import Any
 from uuid import UUID
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
@@ -28,8 +26,7 @@ from .._core.declared_indexes import DeclaredIndex, definition_of
 from .._core.wire import CheckedFilter
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
-from .clock_gaps import warn_of_bound
-from .model_computed import stored_computed
+from .clock_gaps import NEAR_GAP
 from .model_conditions import (
     ORDERS,
     ObjectTests,
@@ -37,30 +34,28 @@ from .model_conditions import (
     Test,
     all_hold,
     any_holds,
-    check_is_not_shown,
     decoded_filter,
     has_operators,
     limited_depth,
 )
 from .model_descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
-from .model_filters import Translation, all_of, earlier_filter, text_of
+from .model_filters import Translation, all_of, stored_filter, text_of
 from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
 from .model_indexes import CASELESS
-from .model_loading import load_model, warn_if_outdated, written_json
+from .model_loading import check_computed, load_model, written_json
 from .model_lookups import ModelLookup, lookup_in
 from .model_operands import (
     Serialized,
+    ambiguity,
+    check_forms,
+    covering_operators,
     is_form_unknown,
     misjudged_times,
     on_the_clock,
-    warn_of_entries,
-    warn_of_forms,
-    warn_of_stored_form,
 )
 from .model_orders import ModelOrder, condition_for_not_none
-from .model_partial_indexes import IndexScope, PartialFilters, possible_texts, stored_conditions, with_filters
+from .model_partial_indexes import IndexScope, PartialFilters, stored_conditions, with_filters
 from .model_shards import CollectionKeys, ShardedKeys, tagged
-from .model_stored_forms import Form
 from .models import ModelMismatch
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
@@ -107,8 +102,6 @@ class Part:
     sent: Written
     as_written: Written
     doubts: list[Written] | None
-    as_shown: Test | None = None
-    """The other reading, where `test` takes an unclear operand for a stored form."""
     indexed: Written | None = None
     """What `sent` would be without any widening. Only the part of a single condition has it."""
     counts_exactly: bool = False
@@ -144,13 +137,14 @@ class ModelFilter:
         self._further = further or {}
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
-        self.unclear: list[ModelMismatch] = []  # for operands that may be a value or a stored form
-        self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
+        self.may_refuse = False
+        """Whether a record can show that the call has no certain answer, so a change first tests all candidates."""
+        self._reads_computed = False  # whether the call relies on the stored values of computed fields
+        self._unfit_for_changes: ModelMismatch | None = None
         scope = scope or IndexScope(PartialFilters(model))
         self._partial_filters = scope.filters
         whole = self._of_filter(checked_filter(given), scope) if lookup is None else _part_of(lookup)
         self._test = whole.test
-        self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
         self._unwidened = whole.as_written
         self.written = whole.sent  # `sent` as decoded JSON
@@ -178,7 +172,6 @@ class ModelFilter:
             with_filters(all_of([each.sent for each in parts]), met),
             all_of([each.as_written for each in parts]),
             joined([each.doubts for each in parts]),
-            partial(all_hold, [each.as_shown or each.test for each in parts]),
             counts_exactly=all(each.counts_exactly for each in parts),
         )
 
@@ -193,7 +186,6 @@ class ModelFilter:
             {name: [each.sent for each in parts]},
             {name: [each.as_written for each in parts]},
             joined([each.doubts for each in parts]),
-            partial(combine, [each.as_shown or each.test for each in parts]),
             counts_exactly=all(each.counts_exactly for each in parts),
         )
 
@@ -203,36 +195,49 @@ class ModelFilter:
         test = tests.of_filter({name: condition})
         for field, _ in tests.uses:
             field.check_has_name()
-        self.unclear += (errors := warn_of_forms(tests.uses))
-        as_shown = ObjectTests(self._model).of_values({name: condition}) if errors else None
-        warn_of_existence(tests.tested_for_none, condition)
-        warn_of_case(self._model, name, condition)
+        check_forms(tests.uses)
+        check_case(self._model, name, condition)
+        self._unfit_for_changes = self._unfit_for_changes or existence_error(tests.tested_for_none, condition)
         try:
             written = Translation(self._model).of_filter({name: condition})
         except NotStored as reason:
             self.unsent.append(reason)
-            return Part(test, {}, {}, None, as_shown)
+            return Part(test, {}, {}, None)
         operands = [(field, meant) for field, meant in tests.uses if meant is not None]
         if operands and all(isinstance(meant, Serialized) for _, meant in operands):
-            test = _test_as_written(written, operands)
-        elif operands and all(starmap(is_form_unknown, operands)):
-            test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
+            test = _test_as_written(written)
+        elif unknown := next((each for each in operands if is_form_unknown(*each)), None):
+            self.may_refuse = True
+            self.unsent.append(unknown[0].not_stored("has a serializer that needs the whole object"))
+            return Part(partial(_holds_in_both_forms, *unknown, test, _test_as_written(written)), {}, {}, None)
         doubts = joined(tests.doubts())
         served = {} if tests.has_python_pattern else scope.indexed_part(name, condition)
-        if doubts == [] or served or self._partial_filters.share_a_field_with(written):
-            is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
-            for field, meant in operands:
-                if is_form_unknown(field, meant):
-                    warn_of_entries(field, [meant])
-                is_whole_day = is_day(on_the_clock(field, meant)[1])
-                if (is_whole_day or not is_equality) and misjudged_times(field, meant):
-                    warn_of_bound(field.label)
+        is_by_index = served or self._partial_filters.share_a_field_with(written)
+        if is_by_index and any(field.is_computed for field, _ in tests.uses):
+            self._reads_computed = self.may_refuse = True
+        if served and any(starmap(misjudged_times, operands)):
+            served = self._covering(name, served)
         if doubts == [] or served == operators_of(condition):
             counts_exactly = doubts == [] or _equals_usual_values(condition, operands)
-            return Part(test, written, written, doubts, as_shown, written, counts_exactly)
+            return Part(test, written, written, doubts, written, counts_exactly)
         indexed = Translation(self._model).of_filter({name: served}) if served else {}
         widened = {} if doubts is None else {"$or": [written, *doubts]}
-        return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
+        return Part(test, all_of([indexed, widened]), written, doubts, indexed)
+
+    def _covering(self, name: str, served: Written) -> Written:
+        """Makes the operators for an index cover the times that it may misplace. Raises if that is not possible."""
+        field = descriptor_of(self._model, name)
+        covering = covering_operators(field, served)
+        for operator, given in covering.items():
+            if operator in ORDERS or (operator == "$elemMatch" and given.keys() <= ORDERS.keys()):
+                continue
+            tests = ObjectTests(self._model)
+            tests.of_filter({name: {operator: given}})
+            for inner, meant in tests.uses:
+                is_one_moment = operator in ("$eq", "$in") and not is_day(on_the_clock(inner, meant)[1])
+                if misjudged_times(inner, meant) and not is_one_moment:
+                    raise inner.error(NEAR_GAP)
+        return covering
 
     def _of_indexed(self, given: Mapping[str, Any], scope: IndexScope) -> Written:
         """Translates only the conditions that need no widening."""
@@ -252,8 +257,8 @@ class ModelFilter:
 
     @property
     def checks_objects(self) -> bool:
-        """Whether `holds_for` can reject an object or warn."""
-        return not self.is_plain or bool(self.unclear or stored_computed(self._model))
+        """Whether `holds_for` can reject an object or raise."""
+        return not self.is_plain or self._reads_computed
 
     def may_keep(self, record: Record) -> bool:
         """Applies `may_match` to a record that the nodes have selected by `sent`. An exact lookup need not load it."""
@@ -286,9 +291,10 @@ class ModelFilter:
         self._test = partial(all_hold, [self._test, test])
         self.doubts = None
 
-    def require_of_outdated(self, test: Callable[[bytes, Any], bool]) -> None:
-        """Adds a test of the value and the object of each record whose stored computed fields are outdated."""
-        self._outdated_test = test
+    def require_current_computed(self) -> None:
+        """Makes a record raise if its stored computed fields are outdated, for a call that relies on them."""
+        self._reads_computed = self.may_refuse = True
+        self._is_exact_lookup = False
         self.doubts = None
 
     def _is_within_limits(self, written: Written) -> bool:
@@ -302,8 +308,8 @@ class ModelFilter:
     def holds_for(self, value: Any, record: Record) -> bool:
         """Whether the object of a record that the nodes have selected passes the client's tests."""
         try:
-            if warn_if_outdated(self._model, record.value) and not self._outdated_test(record.value, value):
-                return False
+            if self._reads_computed:
+                check_computed(self._model, record.value)
             return self.is_plain or self._test(value)
         except ModelMismatch as error:
             raise ModelMismatch(f"in the record {format_key(record.key)}, {error}", error.field, record.key) from None
@@ -330,47 +336,19 @@ class ModelFilter:
             return True
 
     def check_for_changes(self) -> None:
-        """Makes an ambiguous operand raise if its two readings differ. For a write, a warning would come too late."""
-        if self.unclear:
-            self._test = partial(all_hold, [self._has_one_reading, self._test])
-            self.doubts = None
-
-    def _has_one_reading(self, value: Any) -> bool:
-        as_written, as_shown = self._readings
-        if as_written(value) != as_shown(value):
-            raise self.unclear[0]
-        return True
-
-    def as_in_0_3(self) -> "ModelFilter | None":
-        """Returns this filter with the candidates that version 0.3.0 selected, or None if that gains nothing."""
-        if self._given is None or (text := earlier_filter(self._model, self._given)) is None:
-            return None
-        earlier = copy(self)
-        earlier.is_lookup = earlier._is_exact_lookup = False
-        if self.is_plain:  # no object is tested, so the nodes must still get the whole filter
-            earlier.written = with_filters(self.written, [text])
-            if earlier.written == self.written or not self._is_within_limits(earlier.written):
-                return None
-            earlier.sent = CheckedFilter(text_of(earlier.written))
-            return earlier
-        earlier.sent = CheckedFilter(text)
-        earlier.written = dict(decoded_filter(text))
-        earlier.doubts = None
-        return earlier
+        """Refuses a condition that is too easily misunderstood to select the records of a delete or a patch."""
+        if self._unfit_for_changes is not None:
+            raise self._unfit_for_changes
 
     def options(self) -> dict[str, Any]:
         """Returns the filter as a keyword argument, or none without a filter: a subclass for 0.2.0 would refuse it."""
         return {} if self.sent is None else {"filter": self.sent}
 
-    def earlier_options(self) -> dict[str, Any]:
-        """Returns the `options` that version 0.3.0 sent, to which its page tokens belong."""
-        return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
-
 
 def _part_of(lookup: ModelLookup) -> Part:
     written = lookup.written()
     counts_exactly = lookup.doubts == [] or _equals_usual_values(lookup.value, [(lookup.field, lookup.value)])
-    return Part(lookup.test, written, written, lookup.doubts, None, written, counts_exactly)
+    return Part(lookup.test, written, written, lookup.doubts, written, counts_exactly)
 
 
 def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescriptor, Any]]) -> bool:
@@ -386,24 +364,15 @@ def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescripto
     return True
 
 
-def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:
+def _test_as_written(written: Written) -> Test:
     """Returns a test of the serialized object: a serializer may need other fields, or turn a list into a string."""
     stored = parse_filter(text_of(written))
-    doubtful = [(field, meant) for field, meant in operands if getattr(meant, "form", None) is not Form.STORED]
-    texts = [(field, text) for field, meant in doubtful if isinstance(text := getattr(meant, "written", meant), str)]
-
-    def holds(value: Any) -> bool:
-        record = written_json(value)
-        for field, text in texts:
-            check_is_not_shown(field, text, value, record)
-        return stored.matches(record)
-
-    return holds
+    return lambda value: stored.matches(written_json(value))
 
 
-def _holds_with_warning(field: FieldDescriptor, as_shown: Test, as_written: Test, value: Any) -> bool:
-    if (holds := as_written(value)) != as_shown(value):
-        warn_of_stored_form(field)
+def _holds_in_both_forms(field: FieldDescriptor, meant: Any, as_shown: Test, as_written: Test, value: Any) -> bool:
+    if (holds := as_shown(value)) != as_written(value):
+        raise ambiguity(field, getattr(meant, "written", meant))
     return holds
 
 
@@ -418,29 +387,30 @@ def is_in_doubt(doubts: list[Written] | None, stored: bytes) -> bool:
     return doubts is None or any(parse_filter(without_dialects(text_of(each))).matches(stored) for each in doubts)
 
 
-def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None:
-    """Warns that `$exists` treats None as missing, because an application may mean only records without the field."""
+def existence_error(fields: Sequence[FieldDescriptor], condition: Any) -> ModelMismatch | None:
+    """`$exists` treats None as missing, although a backfill or a cleanup may mean only records without the field."""
     if not fields:
-        return
+        return None
     operators = condition if has_operators(condition) else {}
     if operators.get("$ne", True) is None or any(operators.get(each) is not None for each in ("$eq", *ORDERS)):
-        return
-    warn_application(
-        f"$exists is also false where {fields[0].label} is stored as null, because the objects are equal. Compare "
-        "it with None to say so, or select by what is stored with the client's own method"
+        return None
+    return fields[0].error(
+        "is None whether it is missing or stored as null, so $exists can't select the records of a change: compare "
+        "it with None, or select by what is stored with the client's own method"
     )
 
 
-def warn_of_case(model: type, path: str, condition: Any) -> None:
-    """Warns of a case-sensitive condition on a field whose indexes ignore case, as `find` and uniqueness then do."""
+def check_case(model: type, path: str, condition: Any) -> None:
+    """Refuses a plain string for a field whose indexes ignore case, as `find` and uniqueness then do."""
     indexed = {without_sign(field) for each in getattr(model, "__indexes__", ()) for field in each.fields}
     if path + CASELESS not in indexed or path in indexed:
         return
     operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
     if any(isinstance(each, str) and each.lower() != each.upper() for each in operands):
-        warn_application(
-            f"{model.__name__}.{path} has a case-insensitive index, but the filter matches only this spelling. "
-            'Write {"$caseless": text} for all spellings, or {"$eq": text} if one is meant'
+        raise ModelMismatch(
+            f"{model.__name__}.{path} has a case-insensitive index, but the filter would match only this spelling. "
+            'Write {"$caseless": text} for all spellings. If one is meant, use "$eq", or "$regex" for a prefix',
+            path,
         )
 
 
@@ -454,7 +424,7 @@ def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: s
     for declared in getattr(model, "__indexes__", ()):
         if without_sign(declared.fields[0]).removesuffix(CASELESS) in narrowed:
             fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
-            yield IndexedPaths(fields, possible_texts(model, declared.filter) if declared.filter else [])
+            yield IndexedPaths(fields, [stored_filter(model, declared.filter)] if declared.filter else [])
     for index in undeclared:
         if (fields := [each.path if each else "" for each in indexed_fields(model, index)])[0] in narrowed:
             yield IndexedPaths(fields, [index.filter] if index.filter else [])
@@ -496,7 +466,7 @@ class PlannedSelection:
         further = self.order.condition
         texts = [text for each in indexes for text in each.filters]
         if lookup is not None and indexes and not texts:
-            warn_of_case(model, lookup.field.path, lookup.value)
+            check_case(model, lookup.field.path, lookup.value)
             self.filter = ModelFilter(model=model, given=written, lookup=lookup)
             return
         filters = PartialFilters(model, texts, frozenset(stored_conditions(further) if texts else ()))
@@ -505,6 +475,8 @@ class PlannedSelection:
         never_none = frozenset(each for each in self.order.paths[:1] if descriptor_of(model, each).all_values())
         scope = IndexScope(filters, indexes, never_none)
         self.filter = ModelFilter(model=model, given=written, scope=scope, further=further)
+        if any(descriptor_of(model, each).is_computed for each in self.order.paths):
+            self.filter.require_current_computed()
         if not (may_scan or further) and self.prefix == keys.indexed_prefix:
             self._narrow_by_not_none(indexes)
 
@@ -524,14 +496,6 @@ class PlannedSelection:
         return PlannedSelection(
             keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared, may_scan=self._may_scan
         )
-
-    def as_in_0_3(self) -> list["PlannedSelection"]:
-        """Returns the selection of version 0.3.0, if it differs: applications from then may have only its indexes."""
-        if (wanted := self.filter.as_in_0_3()) is None:
-            return []
-        earlier = copy(self)
-        earlier.filter = wanted
-        return [earlier]
 
     @property
     def may_use_index(self) -> bool:
@@ -554,13 +518,8 @@ class PlannedSelection:
         return text_of(all_of([dict(decoded_filter(text)), self.order.condition])) if self.order.condition else text
 
     def criteria_with_scan(self) -> dict[str, Any]:
-        """Returns the `criteria` for a page token from a call with `allow_scan`, or from version 0.4.0."""
+        """Returns the `criteria` for a page token from a call with `allow_scan`."""
         return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by).criteria()
-
-    def earlier_criteria(self) -> dict[str, Any]:
-        """Returns the `criteria` of version 0.3.0, to which its page tokens belong."""
-        text = earlier_filter(self._model, self._given, self.order.condition_in_0_3)
-        return self.criteria() | {"order_by": self.order.unconverted} | ({"filter": text} if text else {})
 
     def in_own_terms(self, message: str) -> str:
         """Rewrites a node's message about a missing index, with advice for the model in place of commands."""

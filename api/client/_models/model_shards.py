@@ -24,7 +24,7 @@ from ..operations import AnyKey, AnyOf
 from .model_keys import KeyType, key_bytes
 from .model_loading import load_model
 from .model_objects import values_at
-from .models import ModelMismatch, alternatives, has_serializer, is_model, path_choices
+from .models import ModelMismatch, alternatives, has_serializer, is_model, model_fields, path_choices
 
 ShardValue: TypeAlias = str | int | UUID | date | Enum
 
@@ -283,6 +283,19 @@ class ShardedKeys(CollectionKeys):
 
 def tagged(tag: bytes, key: bytes) -> bytes:
     return b"{%b}/%b" % (tag, key)
+
+
+def apparent_shard_key(keys: CollectionKeys, whole_key: bytes, stored: bytes) -> str | None:
+    """A top-level field by which a record is in its shard, although `keys` have no shard key. None if there is none."""
+    if not TAGGED.match(whole_key, len(keys.prefix)):
+        return None
+    for name in model_fields(keys.model):
+        # A field may be unfit for a shard key, and pydantic passes the other errors on from a validator.
+        with suppress(ModelMismatch, InvalidRequest, LookupError, TypeError, AttributeError):
+            tag = ShardKey(keys.model, name).tag_of(load_model(keys.model, stored))
+            if whole_key.startswith(keys.prefix + tagged(tag, b"")):
+                return name
+    return None
 
 
 def keys_of(model: type, prefix: bytes, shard_key: str | None, key_type: type = bytes) -> CollectionKeys:

@@ -1,17 +1,15 @@
 """Decides whether an operand is a value of the object or a *stored form* (a serializer's output) of the same type.
 
 Suppose that a model stores `Ride(rider="ann", day=date(2027, 1, 2))` with serializers, and reads it back with
-validators, as `{"rider": "user:ann", "day": "02.01.2027"}`. Each of these filters finds it:
+validators, as `{"rider": "user:ann", "day": "02.01.2027"}`. An operand then has one of three forms:
 
     OBJECT      {"rider": "ann"}            What the object shows. The client translates it to "user:ann".
     STORED      {"day": "02.01.2027"}       Only the serializer spells a date like this, so it is sent as it is.
-    LOOKALIKE   {"rider": "user:ann"}       Also sent as it is, but with a warning: a rider could have that name.
-    UNCLEAR     {"rider": {"$gt": "m"}}     "user:ann" is above "m", and "ann" is not. A read compares the stored form,
-                                            but a delete or a patch raises if the two readings select other records.
+    AMBIGUOUS   {"rider": "user:ann"}       A rider could also have that name, so a filter refuses it.
+                {"rider": {"$gt": "m"}}     "user:ann" is above "m", and "ann" is not.
 
-Version 0.3.0 took only stored forms, and its applications must select the same records. The model decides: "user:ann"
-is a stored form if it loads as "ann", and is written as "user:ann" again. `field.loaded` and `field.written` run the
-validators and the serializer on one value, and give MISSING if they can't. See docs/internals/query-execution.md.
+The model decides: "user:ann" may be a stored form if it loads as "ann", and is written as "user:ann" again.
+`field.loaded` and `field.written` run the validators and the serializer on one value, and give MISSING if they can't.
 """
 
 import math
@@ -39,8 +37,7 @@ SPELLED = (date, UUID, Decimal)
 class Form(Enum):
     OBJECT = "it is compared with the value of the object"
     STORED = "it is compared with what the model writes"
-    LOOKALIKE = "the same, although it has the type of the field"
-    UNCLEAR = "the same for a read, but it is no whole stored value, so a change needs both readings to agree"
+    AMBIGUOUS = "it has the type of the field, but could also be what the model writes"
 
 
 def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
@@ -57,7 +54,7 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
         if given is not None and given != value and field.has_other_unit:
             given = float(value)
     if type(given) is str and field.has_serializer and all(issubclass(each, SPELLED) for each in field.classes):
-        stored = Form.STORED if field.classes.isdisjoint({Exact.datetime, Decimal}) else Form.LOOKALIKE
+        stored = Form.STORED if field.classes.isdisjoint({Exact.datetime, Decimal}) else Form.AMBIGUOUS
         return stored if _is_spelled_as_written(field, relation, given) else Form.OBJECT
     if not field.is_recoded:  # a plain number stays one, so that an index without :number serves
         is_number = type(given) in (int, float) and field.kinds == [Decimal] and as_number(field.written(1)) == 1
@@ -85,36 +82,33 @@ def _form_of_string(field: FieldDescriptor, relation: str, given: str) -> Form:
     is_whole = relation not in PARTIAL
     loaded = field.loaded(given)
     if loaded is not MISSING and loaded != given and field.written(loaded) in (given, MISSING):
-        return Form.LOOKALIKE
+        return Form.AMBIGUOUS
     if field.is_split(given):
-        return Form.LOOKALIKE
+        return Form.AMBIGUOUS
     pairs = [(each, field.written(each)) for each in ([given] if is_whole else [given, *field.samples])]
     rewritten = [(each, text) for each, text in pairs if isinstance(text, str) and text != each]
     is_unknown = loaded is MISSING and pairs[0][1] is MISSING and not any(each.is_array for each in field.steps)
     if not rewritten and not is_unknown:
         return Form.OBJECT
     if not any(field.loaded(text) not in (text, MISSING) for _, text in rewritten):  # only the whole model undoes it
-        return Form.LOOKALIKE
+        return Form.AMBIGUOUS
     if is_whole:
         return Form.OBJECT
     begins_alike = all(text.startswith(each) for each, text in rewritten)
     if not given or (begins_alike and relation in ("$prefix", "$lt", "$gte")):
         return Form.STORED
-    return Form.UNCLEAR if loaded == given != field.written(given) and not begins_alike else Form.LOOKALIKE
+    return Form.AMBIGUOUS
 
 
 def _form_of_number(field: FieldDescriptor, given: float) -> Form:
     if isinstance(given, bool):
-        return Form.LOOKALIKE if field.written(given) is (not given) else Form.OBJECT
+        return Form.AMBIGUOUS if field.written(given) is (not given) else Form.OBJECT
     loaded = field.loaded(given)
     if not field.has_other_unit:
         is_converted = loaded is MISSING or (isinstance(loaded, NUMBERS) and float(loaded) != given)
         may_be_scaled = field.written(given) is MISSING and not field.has_only_model_serializer
         is_single = not any(each.is_array for each in field.steps)
-        return Form.LOOKALIKE if is_converted and may_be_scaled and is_single else Form.OBJECT
+        return Form.AMBIGUOUS if is_converted and may_be_scaled and is_single else Form.OBJECT
     if not given and as_number(field.written(given)) == 0:
         return Form.STORED
-    if isinstance(given, int):
-        return Form.LOOKALIKE
-    written = None if loaded is MISSING else as_number(field.written(loaded))  # no price is stored as 9.5 cents
-    return Form.LOOKALIKE if written is not None and math.isclose(written, given) else Form.UNCLEAR
+    return Form.AMBIGUOUS

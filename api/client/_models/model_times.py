@@ -1,6 +1,7 @@
 """Detects where an index orders the times of a model differently from Python. clock_gaps.py explains why."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from itertools import product
 from typing import Any
@@ -10,9 +11,10 @@ from ..._internal.indexes.time_zones import TimeZone
 from ..._internal.slicing import finished
 from ..._internal.values import paths
 from .._core.call_rules import values_in
+from .._core.wire import CheckedTuple
 from ..operations import AnyOf, Between
 from ..results import Match, Record
-from .clock_gaps import clock_time, gap_at, has_gaps, has_nanoseconds, warn_of_bound, warn_of_skipped
+from .clock_gaps import ClockGap, clock_time, covering_bound, gap_at, has_gaps, has_nanoseconds, in_zone
 from .model_conditions import ObjectTests, Test
 from .model_descriptors import FieldDescriptor, descriptor_at
 from .model_indexes import ModelIndex, ModelIndexField
@@ -22,11 +24,10 @@ ZonedField = tuple[FieldDescriptor, TimeZone]
 
 
 def selection_test(model: type, field: ModelIndexField, selection: Any) -> Test | None:
-    """A test for the objects if the index may select wrong ones by these times, or None. A range also warns."""
+    """A test for the objects if the index may select wrong ones by these times, or None."""
     if not any(has_nanoseconds(it) or gap_at(field.written.zone, clock_time(it)) for it in values_in([selection])):
         return None
     if isinstance(selection, Between):
-        warn_of_bound(descriptor_at(model, field.names).label)
         names = "$gte" if selection.include_start else "$gt", "$lte" if selection.include_end else "$lt"
         bounds = zip(names, (selection.start, selection.end), strict=True)
         operators: dict[str, Any] = {name: bound for name, bound in bounds if bound is not None}
@@ -34,6 +35,26 @@ def selection_test(model: type, field: ModelIndexField, selection: Any) -> Test 
         operators = {"$in": selection.values if isinstance(selection, AnyOf) else [selection]}
     test = ObjectTests(model).of_elements(field.names, operators)
     return lambda value: any(map(test, list(values_at(value, field.names)) or [None]))
+
+
+def covering_selection(index: ModelIndex, selection: Any) -> Any:
+    """Extends ranges by the times that the index may misplace against their bounds. `selection_test` removes them."""
+    if not isinstance(selection, tuple):
+        return selection
+    return CheckedTuple(map(_covering_range, index.fields.values(), selection))
+
+
+def _covering_range(field: ModelIndexField, selection: Any) -> Any:
+    if not isinstance(selection, Between):
+        return selection
+    zone = field.written.zone
+    if zone and (gap := gap_at(zone, clock_time(selection.start))):
+        selection = replace(selection, start=in_zone(covering_bound(gap, is_lower=True), zone), include_start=True)
+    if zone and (gap := gap_at(zone, clock_time(selection.end))):
+        selection = replace(selection, end=in_zone(covering_bound(gap, is_lower=False), zone), include_end=True)
+    if has_nanoseconds(selection.start):
+        selection = replace(selection, include_start=True)
+    return replace(selection, include_end=True) if has_nanoseconds(selection.end) else selection
 
 
 def ordering_times(model: type, index: ModelIndex, selection: object) -> list[ZonedField]:
@@ -46,13 +67,14 @@ def ordering_times(model: type, index: ModelIndex, selection: object) -> list[Zo
     ]
 
 
-def warn_of_order(fields: Sequence[ZonedField], page: Sequence[Match[Record]], *, has_later: bool) -> None:
-    """Warns if a skipped time is misplaced in the page, or may belong in it but be among the later entries."""
+def gaps_in_order(
+    fields: Sequence[ZonedField], page: Sequence[Match[Record]], *, has_later: bool
+) -> Iterator[tuple[FieldDescriptor, ClockGap]]:
+    """Yields each gap whose skipped times may be misplaced in the page, or belong in it but be among later entries."""
     for field, zone in fields:
         for match, shown in _clock_times(field, page):
             if (gap := gap_at(zone, shown)) and (gap.has(shown) or (has_later and match is page[-1])):
-                warn_of_skipped(field.label)
-                break
+                yield field, gap
 
 
 def _clock_times(field: FieldDescriptor, page: Sequence[Match[Record]]) -> Iterator[tuple[Match[Record], datetime]]:

@@ -10,11 +10,11 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import (
     BatchFailed,
+    Conflict,
     DuplicateValue,
     Index,
     InvalidRequest,
     ModelMismatch,
-    RingholdWarning,
     Set,
 )
 from ringhold.api.errors import Reason
@@ -155,7 +155,7 @@ async def test_a_collection_checks_shards_and_unique_indexes_as_for_set():
         email: str
 
     async with client_of(diagnostics=True) as client:
-        with pytest.warns(RingholdWarning, match="by_email"):
+        with pytest.raises(Conflict, match="by_email"):
             await client.collection(Account, prefix="account/").set_many({"1": Account("a")})
         shard = client.collection(User, prefix="user/", shard_key="email").shard("a")
         with pytest.raises(ModelMismatch):

@@ -204,7 +204,7 @@ REQUESTS_OF_TWO_CALLS = {
     'await players.query({"team": "blue"}).first()': 2,
     'players.query(fields=["bonus"], order_by="points")': 2,
     'await red.aggregate({"total": {"$sum": "bonus"}})': 2,
-    'await client.collection(Player, prefix="numbered/", key_type=int).count()': 2,
+    'await client.collection(Player, prefix="numbered/", key_type=int).count()': 4,
     'await players.patch("ann", {"due": 1, "example.com": 1})': 3,
     'await players.patch("ann", {"due": 1.5, "contact": {"mail": "ann@example.com"}})': 2,
     'await matching({"team": "blue"}).delete()': 2,
@@ -240,8 +240,6 @@ HARMFUL_WRITES = [
     'await players.transaction(lambda txn: txn.patch("ann", {"contact.city": "Rome"}))',
     'await players.patch_matches({"team": "red"}, {"contact.note": None})',
     'await red.patch_first({"contact.note": None})',
-    'await client.collection(Player, prefix="player/", key_type=int).query({"team": "red"}).delete()',
-    'users = declaring(__indexes__=(Index("new", "name", unique=True),)); await users.set("1", users.model("ann"))',
 ]
 
 

@@ -242,7 +242,7 @@ async def follow_in_python(message, client):
         (None, lambda it: members(it).set("1", Member("ann")), "does not exist"),
         ({"name": "by_login", "fields": ["login"]}, lambda it: members(it).set("1", Member("ann")), "another def"),
         ({"fields": ["login"]}, lambda it: members(it).ensure_indexes(), "another definition"),
-        ({"fields": ["city"]}, lambda it: members(it).ensure_indexes(), "records that lack a field"),
+        ({"fields": ["city"]}, lambda it: members(it).ensure_indexes(), "reads all records"),
         ({"fields": ["city"], "rules": 1}, lambda it: listed(members(it).query({"city": "Bonn"})), "version 0.2.0"),
         ({"fields": ["city"], "rules": 1}, lambda it: it.query({"city": "Bonn"}, prefix="m/").count(), "version 0.2.0"),
         ({"fields": ["city.0"], "rules": 2}, lambda it: it.query({"city.0": 1}, prefix="m/").count(), "no position"),
@@ -354,14 +354,6 @@ async def test_the_advised_rebuild_ends_the_notes_of_doctor_and_index_list(exist
 async def test_the_advised_index_orders_times():
     async with client_of() as client:
         await client.set("s/1", '{"shop": "a", "at": "2026-01-01T08:00:00Z"}')
-        await client.create_index("as_text", prefix="s/", fields=["shop", "at"])
-        await check_remedy(
-            client,
-            lambda it: listed(sales(it).query({"shop": "a"}, order_by="at")),
-            "index it as at:datetime",
-            partial(client.create_index, "as_time", prefix="s/", fields=["shop", "at:datetime"]),
-        )
-        await drop_indexes(client)
         await client.set("s/2", '{"shop": "a", "at": "2026-01-01T09:00:00"}')
         (message,) = await complaints_of(partial(listed, sales(client).query(order_by="at")))
         assert "give the model an Index with `zone`" in message

@@ -124,11 +124,13 @@ async def test_another_spelling_of_a_key_is_neither_taken_for_it_nor_skipped(goo
     ],
 )
 @virtual_time
-async def test_a_call_that_sees_no_keys_warns_of_those_of_another_type(call, other):
-    async with client_of(diagnostics=True) as client:
+async def test_a_call_that_sees_no_keys_refuses_those_of_another_type(call, other):
+    async with client_of() as client:
         await client.batch([Set(key, '{"name": "ann"}') for key in ("u/7", "u/8", other)])
-        with pytest.warns(UserWarning, match=f"{other}.* is not a valid int"):
+        with pytest.raises(ModelMismatch, match=f"{other}.* is not a valid int"):
             await call(client.collection(User, prefix="u/", key_type=int))
+        await client.delete(other)
+        assert await call(client.collection(User, prefix="u/", key_type=int)) == 2
 
 
 @virtual_time
@@ -136,8 +138,10 @@ async def test_the_order_of_texts_does_not_pass_for_that_of_numbers():
     async with client_of() as client:
         users = client.collection(User, prefix="u/", key_type=int)
         await client.batch([Set(users.key(key), '{"name": "ann"}') for key in (9, 10, 100)])
-        with pytest.warns(UserWarning, match="10 comes before 9"):
-            assert await keys_of(users.scan(descending=True, limit=1)) == [9]
+        for options in ({"descending": True}, {"limit": 1}):
+            with pytest.raises(ModelMismatch, match="10 comes before 9"):
+                users.scan(**options)
+        assert await keys_of(users.scan()) == await keys_of(users.scan(prefix="", limit=3)) == [10, 100, 9]
         with pytest.raises(TypeError, match="after can't be an int"):
             users.scan(after=9)
         for call in (users.count, users.delete_range):

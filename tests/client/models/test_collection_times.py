@@ -2,7 +2,7 @@
 
 import json
 import operator
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from itertools import product
@@ -13,7 +13,7 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, Index, Set
+from ringhold import AnyOf, Between, Index, ModelMismatch, Set
 
 FINE = "2026-01-01T23:59:59.999999900Z"
 CUT = datetime.fromisoformat(FINE)
@@ -76,8 +76,8 @@ async def shifts_at(times, zone="Europe/Berlin"):
         yield shifts
 
 
-def warning():
-    return pytest.warns(UserWarning, match="clocks skip")
+def refusal():
+    return pytest.raises(ModelMismatch, match="clocks skip")
 
 
 @pytest.mark.long
@@ -99,10 +99,7 @@ async def test_a_skipped_time_is_not_the_one_an_hour_later(zone, spelled):
             wanted = {"end": {f"${name}": spelled(operand)}}
             assert await keys_of(shifts.scan(filter=wanted)) == expected, wanted
             assert await shifts.count(filter=wanted) == len(expected)
-            may_miss = zone and name in ("lt", "gt") and operand.hour in (2, 3)
-            with warning() if may_miss else nullcontext():
-                found = sorted(await keys_of(shifts.query(wanted, allow_scan=True)))
-            assert set(found) <= set(expected) if may_miss else found == expected
+            assert sorted(await keys_of(shifts.query(wanted, allow_scan=not zone or name == "ne"))) == expected, wanted
         assert await shifts.delete_range(prefix="", filter={"end": spelled(TIMES[3])}) == 1
         assert await keys_of(shifts.scan()) == [0, 1, 2, 4]
 
@@ -116,15 +113,17 @@ async def test_an_index_selects_no_skipped_time_for_another(spelled):
         for key, each in enumerate(map(spelled, TIMES)):
             assert await keys_of(shifts.find("end", each)) == [key]
             assert await shifts.count_matches("end", AnyOf(each)) == 1
-        with warning():
-            assert await shifts.delete_matches("end", Between(spelled(TIMES[2]))) == 3
+            assert await shifts.count_matches("end", Between(each)) == len(TIMES) - key
+            assert await shifts.count_matches("end", Between(end=each)) == key
+        await shifts.ensure_indexes()
+        assert await shifts.delete_matches("end", Between(spelled(TIMES[2]))) == 3
         assert await shifts.delete_matches("end", spelled(TIMES[3])) == 0
         assert await keys_of(shifts.scan()) == [0, 1]
 
 
 @pytest.mark.long
 @virtual_time
-async def test_orders_and_extremes_warn_while_a_skipped_time_can_change_them():
+async def test_orders_and_extremes_raise_while_a_skipped_time_can_change_them():
     async with shifts_at(TIMES[1:3]) as shifts:
         calls = (
             lambda: shifts.find("end").exists(),
@@ -134,10 +133,11 @@ async def test_orders_and_extremes_warn_while_a_skipped_time_can_change_them():
             lambda: shifts.aggregate({"it": {"$max": "end"}}, allow_scan=True),
             lambda: shifts.aggregate({}, group_by="end", allow_scan=True),
         )
-        for call in (*calls, shifts.find("end", limit=1).exists, shifts.query(order_by="end").first):
-            with warning():
+        calls += (lambda: shifts.find("end", limit=1).exists(), lambda: shifts.query(order_by="end").first())
+        for call in calls:
+            with refusal():
                 await call()
-        await shifts.delete("0")
+        await shifts.set("0", shifts.model(TIMES[3]))
         for call in calls:
             await call()
 
@@ -147,7 +147,7 @@ async def test_the_zone_of_an_order_can_be_that_of_an_undeclared_index():
     async with shifts_at(TIMES[1:3], None) as shifts:
         await shifts.client.create_index("end", prefix="s/", fields=["end:datetime:zone=Europe/Berlin"])
         since = {"$date": "2026-01-01", "$zone": "Europe/Berlin"}
-        with warning():
+        with refusal():
             await shifts.query({"end": {"$gte": since}}, order_by="end", limit=1).exists()
 
 
@@ -157,9 +157,8 @@ async def test_a_skipped_time_stays_on_its_day():
     day = date(2026, 3, 28)
     async with shifts_at([datetime.fromisoformat(f"{day}T23:30")], "<-02>2<-01>,M3.5.0/-1,M10.5.0/0") as shifts:
         assert await shifts.count(filter={"end": day}) == 1
-        with warning():
+        with refusal():
             await shifts.query({"end": day}).count()
-        with warning():
-            assert await shifts.delete_matches("end", Between(day + timedelta(1))) == 0
-        with warning():
+        assert await shifts.delete_matches("end", Between(day + timedelta(1))) == 0
+        with refusal():
             await shifts.aggregate({}, group_by="end:day", allow_scan=True)

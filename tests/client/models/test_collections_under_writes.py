@@ -166,7 +166,7 @@ async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(sp
 
 
 @virtual_time
-async def test_below_the_level_an_aggregate_is_right_or_warns():
+async def test_below_the_level_an_aggregate_is_computed_by_the_client():
     async with client_of() as client:
         tasks = client.collection(Task, prefix="t/")
         aggregate = partial(tasks.aggregate, {}, filter={"done": True}, allow_scan=True)
@@ -184,5 +184,4 @@ async def test_below_the_level_an_aggregate_is_right_or_warns():
                 assert (await aggregate()).total.count == 0, sequence
             waiting.clear()
             await tasks.set("other", Task(list="a", done=True))
-            with replaced("LOADED_CANDIDATES_MAX", 0), pytest.warns(UserWarning, match="unusual spelling"):
-                assert (await aggregate()).total.count == 1
+            assert (await aggregate()).total.count == 1

@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field, PlainSerializer, RootModel, c
 from pydantic.alias_generators import to_camel
 from support.virtual_time import virtual_time
 
-from ringhold import DuplicateValue, Index, MigrationFailed, ModelMismatch, Set
+from ringhold import Conflict, DuplicateValue, Index, MigrationFailed, ModelMismatch, Set
 
 
 def post_model(extra="ignore"):
@@ -129,8 +129,11 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
         await client.set(
             "p/stale", '{"title": "S", "tags": ["draft"], "urlSlug": "s", "rank": 1, "isPublic": true, "likes": 0}'
         )
-        with pytest.warns(UserWarning, match="queries miss 3 of 3 .* call migrate"):
+        with pytest.raises(Conflict, match=r"queries would miss records.* call migrate"):
             await posts.ensure_indexes()
+        await posts.ensure_indexes(check_records=False)
+        assert len(await keys_of(posts.scan())) == 3
+        assert await posts.count(filter={"score": 10}) == 1
         problems = [(each.field, each.index) for each in await posts.check() if each.key == b"stale"]
         assert problems == [("is_public", "by_slug"), ("score", "by_score")]
         for read in (
@@ -140,9 +143,9 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
             lambda: posts.count_matches("by_score", 1),
             lambda: posts.count_by_value("by_score"),
         ):
-            with pytest.warns(UserWarning, match="lacks the current value"):
-                assert not await read()
-        with pytest.warns(UserWarning, match="lacks the current value"):
+            with pytest.raises(ModelMismatch, match="not stored with its current value"):
+                await read()
+        with pytest.raises(ModelMismatch, match="not stored with its current value"):
             await posts.query(order_by="score").first()
         assert await posts.delete_matches("by_score", 1) == await posts.delete_matches("by_slug", "s") == 0
         with pytest.raises(MigrationFailed, match="unique index") as failure:
@@ -185,8 +188,9 @@ async def test_sorts_and_transactions_with_typed_keys():
         patched = await jobs.query({}, order_by=["-cost", "hours"], allow_scan=True).patch_first({"hours": 0})
         assert (patched.key, patched.value.cost, await whole.check()) == (0, 0, [])
         await client.patch(jobs.key(3), {"hours": 9})
-        with pytest.warns(UserWarning, match="lacks the current value"):
-            assert not await jobs.transaction(lambda txn: txn.query({"cost": 40}).exists())
+        with pytest.raises(ModelMismatch, match="not stored with its current value"):
+            await jobs.transaction(lambda txn: txn.query({"team": "a", "cost": 40}).first())
+        assert await jobs.transaction(lambda txn: keys_of(txn.query({"cost": 90}))) == [3]  # no index serves this
 
 
 class Line(BaseModel):

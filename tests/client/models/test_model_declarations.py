@@ -1,7 +1,8 @@
-"""A collection understands the type wrappers of a model, and reports the constraints that it ignores."""
+"""A collection understands the type wrappers of a model, and refuses constraints that it would ignore."""
 
 from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
+from functools import partial
 from typing import Annotated, Final, Generic, TypeVar
 
 import msgspec
@@ -11,7 +12,7 @@ from pydantic import BaseModel, Field
 from support.virtual_time import virtual_time
 from typing_extensions import TypeAliasType
 
-from ringhold import Index
+from ringhold import ChangeRefused, Index, ModelMismatch
 from ringhold.api.client._models.model_declarations import indexes_of_model
 from ringhold.api.client._models.models import model_fields
 
@@ -43,14 +44,13 @@ def test_an_index_converts_a_wrapped_type(model):
 
 @pytest.mark.long
 @virtual_time
-async def test_an_index_that_0_4_declared_for_a_final_field_warns_until_it_is_rebuilt():
+async def test_an_index_without_the_conversion_of_a_final_field_is_refused_until_it_is_rebuilt():
     async with client_of() as client:
         await client.create_index("by_total", prefix="invoice/", fields=["total"])
         invoices = client.collection(invoice_with(Final[Decimal]), prefix="invoice/")
         await invoices.set("1", invoices.model(Decimal("19.90")))
-        with pytest.warns(UserWarning, match="without the conversion.*rebuild_indexes"):
+        with pytest.raises(ChangeRefused, match="rebuild_indexes"):
             await invoices.ensure_indexes(check_records=False)
-        assert await invoices.find("by_total", "19.90").exists()
         await invoices.rebuild_indexes()
         assert await invoices.find("by_total", "19.9").exists()
         await invoices.ensure_indexes()
@@ -71,18 +71,25 @@ class WithMeta(msgspec.Struct):
     email: Annotated[str, msgspec.Meta(extra={"unique": True})]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("model", [WithMetadata, WithExtras, WithMeta])
-def test_a_unique_field_warns_unless_an_index_enforces_it(model):
+@virtual_time
+async def test_a_unique_field_refuses_writes_unless_an_index_enforces_it(model):
     class Indexed(model):
         __indexes__ = (Index("by_email", "email"),)
 
     class Enforced(model):
         __indexes__ = (Index("by_email", "email:caseless", unique=True),)
 
-    for each in (model, Indexed):
-        with pytest.warns(UserWarning, match="ignores .* the unique constraint on 'email'"):
-            indexes_of_model(each, b"", "")
-    assert indexes_of_model(Enforced, b"", "")["by_email"].definition.unique
+    async with client_of() as client:
+        await client.set("u/1", '{"email": "a"}')
+        for each in (model, Indexed):
+            users = client.collection(each, prefix="u/")
+            value = (await users.get("1")).value
+            for call in (users.ensure_indexes, partial(users.set, "2", value)):
+                with pytest.raises(ModelMismatch, match=r"would not enforce .* the unique constraint on 'email'"):
+                    await call()
+        await client.collection(Enforced, prefix="u/").ensure_indexes()
 
 
 def test_a_collection_can_be_created_before_a_class_that_its_model_refers_to(monkeypatch):

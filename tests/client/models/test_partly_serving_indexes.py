@@ -1,12 +1,11 @@
-"""What an index hides from a query, `check` lists, or the call warns (P21)."""
+"""What an index hides from a query, `check` lists (P21)."""
 
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Annotated, ClassVar
+from typing import ClassVar
 
 import pytest
 from model.cluster import client_of
-from pydantic import BaseModel, BeforeValidator
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, Set
@@ -62,32 +61,12 @@ async def test_check_lists_what_the_filter_of_an_undeclared_index_leaves_out():
 @pytest.mark.long
 @pytest.mark.parametrize("condition", [{"m": 1}, {"size": 3}], ids=["widened", "plain"])
 @virtual_time
-async def test_a_query_warns_if_only_its_filter_of_0_3_is_served(condition):
+async def test_an_index_whose_filter_leaves_out_null_serves_no_query_for_none(condition):
     async with client_of() as client:
-        offers = await filled(client, offers_with(), NEW, '{"group": "g", "m": 2, "size": 4}')
+        offers = await filled(client, offers_with(), NEW)
         await client.create_index("some", prefix="r/", fields=["group"], filter={"tag": {"$exists": False}})
-        wanted = {"group": "g", "tag": {"$exists": False}, **condition}
-        with pytest.warns(UserWarning, match="exists is also false|compares what is stored") as caught:
-            assert await keys_of(offers.query(wanted)) == "1"
-        assert any("compares what is stored" in str(each.message) for each in caught)
-
-
-@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*earlier version has declared it")
-@virtual_time
-async def test_check_lists_what_the_declared_filter_leaves_out_while_the_index_has_that_of_0_3():
-    tagged = {"tag": {"$exists": True}}
-
-    class Note(BaseModel):
-        __indexes__: ClassVar = (Index("some", "group", filter=tagged),)
-
-        group: str
-        tag: Annotated[str | None, BeforeValidator(lambda it: it or "none")] = None
-
-    async with client_of() as client:
-        await client.create_index("some", prefix="r/", fields=["group"], filter=tagged)
-        notes = await filled(client, Note, '{"group": "g", "tag": null}', '{"group": "g", "tag": "a"}')
-        assert await keys_of(notes.query({"group": "g", **tagged})) == "2"
-        assert await listed(notes) == [(b"1", "some")]
+        with pytest.raises(InvalidRequest, match="add Index"):
+            await keys_of(offers.query({"group": "g", "tag": {"$exists": False}, **condition}))
 
 
 @pytest.mark.long
@@ -132,40 +111,3 @@ async def test_an_index_serves_where_all_branches_allow_it(index, wanted):
         offers = await filled(client, offers_with(index), OLD, NEW)
         assert await keys_of(offers.query(wanted)) == "2"
         assert await listed(offers) == [(b"1", index.name)]
-
-
-@pytest.mark.long
-@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*earlier version has declared it")
-@virtual_time
-async def test_check_lists_a_missed_field_of_a_record_that_only_the_declared_filter_takes():
-    untagged = {"tag": {"$exists": False}}
-    model = offers_with(GROUP, Index("some", "n", filter=untagged))
-    async with client_of() as client:
-        await client.create_index("some", prefix="r/", fields=["n:number"], filter=untagged)
-        offers = await filled(client, model, '{"group": "g", "tag": null}', NEW)
-        wanted = {"group": "g", "n": 5, "tag": None}
-        assert await keys_of(offers.query(wanted)) == "2"
-        assert await listed(offers) == [(b"1", "some")]
-        await offers.migrate()
-        assert await keys_of(offers.query(wanted)) == "12"
-        assert not await listed(offers)
-
-
-@pytest.mark.long
-@pytest.mark.filterwarnings("error", "ignore:.exists is also false")
-@pytest.mark.parametrize("condition", [{"m": 1}, {"size": 3}], ids=["widened", "plain"])
-@pytest.mark.parametrize("change", [lambda it: it.delete(), lambda it: it.patch({"n": 6})], ids=["delete", "patch"])
-@virtual_time
-async def test_a_change_warns_of_its_filter_of_0_3_before_it_begins(condition, change):
-    async with client_of() as client:
-        offers = await filled(client, offers_with(), NEW)
-        wanted = {"group": "g", "tag": {"$exists": False}, **condition}
-        with pytest.raises(InvalidRequest, match="add Index"):
-            await change(offers.query(wanted))
-        await client.create_index("some", prefix="r/", fields=["group"], filter={"tag": {"$exists": False}})
-        with pytest.raises(UserWarning, match="compares what is stored"):
-            await change(offers.query(wanted))
-        assert (await client.get("r/1")).value == NEW.encode()
-        with pytest.warns(UserWarning, match="exists is also false|compares what is stored") as caught:
-            assert await change(offers.query(wanted)) == 1
-        assert sum("compares what is stored" in str(each.message) for each in caught) == 1

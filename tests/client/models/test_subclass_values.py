@@ -20,7 +20,7 @@ from freezegun import freeze_time
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import AnyOf, Between, Index, InvalidRequest, ModelMismatch, RingholdWarning
+from ringhold import AnyOf, Between, Index, InvalidRequest, ModelMismatch
 
 
 class Markup(str):
@@ -176,7 +176,7 @@ async def test_a_field_that_declares_the_subclass_receives_it():
 
 
 @virtual_time
-async def test_the_elements_of_a_list_may_be_in_the_stored_form():
+async def test_the_elements_of_a_list_are_refused_in_the_stored_form():
     tag = Annotated[
         str,
         pydantic.BeforeValidator(lambda text: text.removeprefix("#")),
@@ -185,8 +185,8 @@ async def test_the_elements_of_a_list_may_be_in_the_stored_form():
     async with client_of() as client:
         rows = client.collection(MODELS["pydantic"]([("tags", list[tag])]), prefix="row/")
         await rows.set("1", rows.model(tags=["a"]))
-        with pytest.warns(RingholdWarning, match="as its serializer writes it"):
-            assert await keys(rows.query({"tags": [Markup("#a")]}, allow_scan=True)) == [b"1"]
+        with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
+            rows.query({"tags": [Markup("#a")]}, allow_scan=True)
 
 
 @virtual_time
@@ -218,8 +218,7 @@ async def use_times(model, clock):
             jobs = client.collection(model, prefix="job/")
             await jobs.ensure_indexes()
             await jobs.set_many({str(hour): model(due=datetime(2026, 3, 29, hour, 30)) for hour in (2, 3)})
-            with pytest.warns(RingholdWarning, match="clocks skip"):
-                assert await keys(jobs.query({"due": {"$gte": datetime(2026, 3, 29, 3)}})) == [b"3"]
+            assert await keys(jobs.query({"due": {"$gte": datetime(2026, 3, 29, 3)}})) == [b"3"]
             await jobs.patch("2", {"due": datetime.now(UTC)})
             assert await keys(jobs.query({"due": {"$lte": datetime.now(UTC)}})) == [b"2"]
             for day in date.today(), "2024-06-01":

@@ -7,7 +7,7 @@ from model.cluster import client_of
 from pydantic import create_model
 from support.virtual_time import virtual_time
 
-from ringhold import Index, RingholdWarning
+from ringhold import ChangeRefused, Conflict, Index
 
 pytestmark = pytest.mark.long
 
@@ -56,12 +56,12 @@ async def test_an_index_finds_a_record_by_a_field_within_a_default():
 
 @virtual_time
 async def test_an_index_with_the_number_as_its_default_is_reported_and_rebuilt():
-    """Version 0.9.0 has declared such indexes, and its applications must still start."""
+    """Version 0.9.0 has declared such indexes."""
     async with client_of() as client:
         await client.set("post/1", "{}")
         await client.collection(post_with(bool | int, 0, Index("i", "it")), prefix="post/").ensure_indexes()
         posts = client.collection(post_with(bool, 0, Index("i", "it")), prefix="post/")
-        with pytest.warns(RingholdWarning, match="rebuild_indexes"):
+        with pytest.raises(Conflict, match="rebuild_indexes"):
             await posts.ensure_indexes()
         assert [each.index for each in await posts.check()] == ["i"]
         await posts.rebuild_indexes()
@@ -70,9 +70,9 @@ async def test_an_index_with_the_number_as_its_default_is_reported_and_rebuilt()
 
 @virtual_time
 async def test_a_partial_index_that_leaves_out_the_default_is_reported():
-    """Version 0.9.0 has declared such indexes, and its applications must still start."""
+    """Version 0.9.0 has declared such indexes."""
     index = Index("i", "rank", filter={"it": False})
     async with client_of() as client:
         await client.collection(post_with(bool, ..., index), prefix="post/").ensure_indexes()
-        with pytest.warns(RingholdWarning, match="rebuild_indexes"):
+        with pytest.raises(ChangeRefused, match="rebuild_indexes"):
             await client.collection(post_with(bool, 0, index), prefix="post/").ensure_indexes()

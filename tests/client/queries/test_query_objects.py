@@ -30,7 +30,7 @@ async def tasks_through(source, **limits):
     """Yields the function that makes a query. The ranks 1 to 5 are open."""
     async with client_of(**limits) as client:
         tasks = client.collection(Task, prefix="t/")
-        await tasks.ensure_indexes()
+        await tasks.ensure_indexes(check_records=False)  # the limits may allow no page of the usual size
         for rank in range(6):
             await tasks.set(str(rank), Task(rank, "open" if rank else "done"))
         await client.set("other", '{"state": "open", "rank": 100}')

@@ -318,7 +318,7 @@ async def test_a_collection_skips_no_record_that_it_cannot_judge():
 async def test_times_with_and_without_a_zone_are_warned_of():
     async with client_of() as client:
         await store(client, {"item/1": {"at": "2026-01-01T08:00:00"}, "item/2": {"at": "2026-01-01T09:00:00Z"}})
-        with pytest.warns(UserWarning, match="Item.at has times with and without a zone"):
+        with pytest.raises(ModelMismatch, match=r"Item.at has times with and without a zone"):
             assert await keys_of(client.collection(Item, prefix="item/").query(order_by="at")) == [b"1", b"2"]
 
 

@@ -9,7 +9,6 @@ from support.nodes import run_ringhold
 
 from ringhold import (
     AnyOf,
-    AsyncClient,
     Between,
     Client,
     ClientConfig,
@@ -49,32 +48,6 @@ def patient_probes(monkeypatch):
     """On a busy machine a probe could run out of time, and then there is no warning."""
     for module in ("_async", "_blocking"):
         monkeypatch.setattr(f"ringhold.api.client.{module}.diagnostics.SAMPLE_TIMEOUT_S", 60)
-
-
-@pytest.mark.parametrize(
-    "write",
-    [
-        lambda users: users.set("2", User("b")),
-        lambda users: users.patch("1", {"email": "b"}),
-        lambda users: users.transaction(lambda txn: txn.set("2", User("b"))),
-        lambda users: users.client.transaction(lambda txn: txn.of(users).patch("1", {"email": "b"})),
-    ],
-)
-def test_a_write_without_the_unique_index(client, write):
-    """The warning points to the program, and a new collection of the same client does not repeat it."""
-    with pytest.warns(RingholdWarning, match="'warned.email', which does not exist.*ensure_indexes") as caught:
-        write(client.collection(User, prefix=PREFIX))
-    assert [each.filename for each in caught] == [__file__]
-    write(client.collection(User, prefix=PREFIX))
-
-
-async def test_a_unique_index_that_another_process_has_made(client, shared_one):
-    """It counts only with the definition of the model."""
-    client.collection(User, prefix=PREFIX).ensure_indexes()
-    async with AsyncClient(shared_one.grpc, timeout=60) as other:
-        await other.collection(User, prefix=PREFIX).set("2", User("b"))
-        with pytest.warns(RingholdWarning, match="has another definition"):
-            await other.collection(User, prefix=PREFIX + "other/").set("1", User("c"))
 
 
 @pytest.mark.parametrize("method", ["find", "count_matches", "count_by_value", "delete_matches"])

@@ -129,8 +129,9 @@ def test_nothing_is_deleted_by_the_default_of_another_model(tools, client):
 
     client.set("tool/d", '{"name": "drill"}')
     later = client.collection(LaterTool, prefix="tool/", index_prefix="tool.")
-    with pytest.warns(UserWarning, match="another definition"):
-        later.ensure_indexes(check_records=False)
+    with pytest.raises(Conflict, match="would miss records"):
+        later.ensure_indexes()
+    later.ensure_indexes(check_records=False)
     with pytest.raises(ChangeRefused, match="rebuild_indexes"):
         later.delete_matches("bought", MAY)
     with pytest.raises(ChangeRefused, match="rebuild_indexes"):

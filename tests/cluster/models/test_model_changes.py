@@ -11,7 +11,7 @@ from typing import Annotated, Any, Literal
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, HttpUrl, PlainSerializer, create_model
 
-from ringhold import AsyncClient, Between, ChangeRefused, Client, Index, MigrationFailed, ModelMismatch, Set
+from ringhold import AsyncClient, Between, ChangeRefused, Client, Conflict, Index, MigrationFailed, ModelMismatch, Set
 
 pytestmark = pytest.mark.long
 
@@ -79,22 +79,22 @@ def found(records, value):
     ids=["default", "earlier name", "text", "second field"],
 )
 def test_an_index_finds_what_get_shows(client, model, paths, old, shown):
-    """The definition of 0.2.0 gets warnings until it is rebuilt. No record is rewritten."""
+    """An index that misreads a record is refused until it is rebuilt. No record is rewritten."""
     records = indexed(client, model, *paths)
     store(client, old=old, unfit=[])
     client.create_index("changed", prefix=PREFIX, fields=paths, rules=1)
-    with pytest.warns(UserWarning, match=r"rebuild_indexes\(\)") as caught:
+    with pytest.raises(Conflict, match=r"does not find 'changed/old'.*rebuild_indexes\(\)"):
         records.ensure_indexes()
-    assert "another definition" in str(caught[0].message)
-    assert "miss 1 of 2 records" in str(caught[1].message)
     assert [(each.key, each.index) for each in records.check()] == [(b"old", "changed"), (b"unfit", None)]
-    assert (found(records, shown), len(records.check(limit=1))) == ([], 1)
+    assert len(records.check(limit=1)) == 1
+    with pytest.raises(Conflict, match="would miss records"):
+        found(records, shown)
     assert [len(records.rebuild_indexes()) for _ in range(2)] == [1, 0]
     records.ensure_indexes()
     assert (found(records, shown), stored(client)["old"]) == ([b"old"], old)
 
 
-def test_a_changed_default_warns_and_another_index_is_refused(client):
+def test_a_changed_default_is_only_slow_while_no_record_lacks_the_field_and_another_index_is_refused(client):
     """A collection does not rebuild the index of another prefix."""
     indexed(client, holding(int, 1), "it").ensure_indexes()
     changed = indexed(client, holding(int, 2), "it")
@@ -123,19 +123,23 @@ def test_a_build_examines_all_records(client):
     """A start without a build reads only the first ones. No index can have a default that is computed."""
     records = indexed(client, holding(int, Field(default_factory=time_ns)), "it")
     store(client, **{f"a{number}": {"it": 1} for number in range(200)}, z={})
-    with pytest.warns(UserWarning, match=r"miss 1 of 201.*Call migrate\(\)"):
-        records.ensure_indexes()
+    for _ in range(2):
+        with pytest.raises(Conflict, match=r"'changed/z'.*Call migrate\(\)"):
+            records.ensure_indexes()
+    records.ensure_indexes(check_records=False)
     records.ensure_indexes()
     assert (records.migrate().rewritten, records.check()) == (1, [])
     assert found(records, records.get("z").value.it) == [b"z"]
 
 
-def test_no_migration_is_advised_where_it_would_not_help(client):
-    """The serializer writes the same text again."""
+def test_a_query_finds_what_a_serializer_has_written(client):
+    """`find` would look up the value as the object has it."""
     records = indexed(client, holding(Annotated[int, PlainSerializer(str)]), "it")
     records.set("1", records.model(it=1))
-    with pytest.warns(UserWarning, match="does not write the value as it shows it"):
-        records.ensure_indexes()
+    records.ensure_indexes()
+    assert [each.key for each in records.query({"it": 1})] == [b"1"]
+    with pytest.raises(ModelMismatch, match=r"use query\(\)"):
+        found(records, 1)
 
 
 @pytest.mark.parametrize(

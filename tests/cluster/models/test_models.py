@@ -237,8 +237,8 @@ class AliasedHome:
         (pydantic.RootModel[str], "0150", "home.root", "home"),
     ],
 )
-def test_an_index_with_the_path_of_0_2_0_gets_a_warning(client, kind, given, path, stored):
-    """The program keeps running, and the remedy makes the index find its records."""
+def test_an_index_with_a_path_that_the_model_does_not_write_is_refused(client, kind, given, path, stored):
+    """The remedy makes the index find its records."""
 
     class Person(pydantic.BaseModel, alias_generator=to_camel):
         __indexes__ = (Index("outdated", path),)
@@ -247,8 +247,8 @@ def test_an_index_with_the_path_of_0_2_0_gets_a_warning(client, kind, given, pat
     people = client.collection(Person, prefix=f"outdated/{kind.__name__}/")
     client.create_index("outdated", prefix=people.prefix, fields=[path])
     people.set("1", Person(home=given))
-    with pytest.warns(UserWarning, match="a path that the model does not write.*rebuild_indexes"):
-        assert [each.fields for each in people.ensure_indexes(check_records=False)] == [(path,)]
+    with pytest.raises(ChangeRefused, match="rebuild_indexes"):
+        people.ensure_indexes(check_records=False)
     assert ["migrate" in each.message for each in people.check()] == [False]
     people.rebuild_indexes()
     assert [each.fields for each in people.ensure_indexes()] == [(stored,)]

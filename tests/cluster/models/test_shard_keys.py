@@ -329,7 +329,7 @@ def test_a_record_that_the_client_has_changed_is_an_error(client, orders):
         with pytest.raises(ModelMismatch, match=r"belongs at 'orders/\{bob\}/2'"):
             read()
     assert isinstance(orders.batch([Get("{ann}/2")], raise_on_error=False)[0], InvalidRequest)
-    with pytest.warns(UserWarning, match="queries miss 1 of 3 records"):
+    with pytest.raises(Conflict, match=r"queries would miss records.*belongs at"):
         orders_of(client).ensure_indexes()
 
 
@@ -421,7 +421,7 @@ def random_write(random, customer):
     return random.choice(
         [
             lambda it, key: it.set(key, order),
-            lambda it, key: it.batch([Set(key, order)]),
+            lambda it, key: it.batch([Set(key, order)], raise_on_error=False),
             lambda it, key: it.update(key, lambda old: replace(old, total=old.total + 1), default=order),
             lambda it, key: it.patch(key, {"receipt": order.receipt}, add={"total": 1}),
             lambda it, key: it.patch(key, {"customer": customer}, upsert=True),

@@ -11,7 +11,7 @@ import pytest
 from support.command_line import runner_for
 from support.nodes import wait_until
 
-from ringhold import ChangeRefused, Client, Conflict, Index, InvalidRequest, RingholdError, RingholdWarning, Set
+from ringhold import ChangeRefused, Client, Conflict, Index, InvalidRequest, RingholdError, Set
 
 pytestmark = pytest.mark.long
 
@@ -56,9 +56,9 @@ def test_a_model_is_told_to_give_its_index_a_zone(client):
         with pytest.raises((RingholdError, ValueError), match=FOR_MODELS):
             call()
     orders = orders_of(client, "model", zone="UTC")
-    with pytest.warns(RingholdWarning, match=r"It has no zone.*call rebuild_indexes\(\)") as caught:
-        orders.ensure_indexes()
-    assert "0.2.0" not in str(caught[0].message)
+    orders.ensure_indexes()
+    with pytest.raises(RingholdError, match="rebuild_indexes"):
+        orders.set(1, orders.model(NAIVE))
     orders.rebuild_indexes()
     orders.set(1, orders.model(NAIVE))
     assert [each.key for each in orders.find("model", NAIVE)] == [b"1"]

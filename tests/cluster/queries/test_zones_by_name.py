@@ -66,15 +66,15 @@ def test_an_edit(client):
     assert client.get("edited").value == b'{"at":"2012-02-01T00:00"}'
 
 
-def test_a_program_starts_after_an_update_of_the_database(client):
-    """It is warned until it rebuilds the index, and deletes nothing by it."""
+def test_an_index_with_other_transitions_is_refused_until_it_is_rebuilt(client):
+    """An update of the database has changed its zone."""
     history = TimeZone.parse(ZONE).history
     earlier = replace(history, moments_s=(*history.moments_s[:-1], history.moments_s[-1] + 60))
     name, field = "updated.zoned.model", f"at:datetime:zone={ZONE}"
     client.create_index(name, prefix="updated/", fields=[f"{field}~{earlier.encode()}"])
     sales = client.collection(Sale, prefix="updated/", index_prefix="updated.")
     for declare in (sales.ensure_indexes, lambda: client.create_index(name, prefix="updated/", fields=[field])):
-        with pytest.warns(UserWarning, match="other transitions of its zone"):
+        with pytest.raises(ChangeRefused, match="other transitions of its zone"):
             declare()
     assert not client.query({"at": DAY}, prefix="updated/", order_by=field)
     with pytest.raises(ChangeRefused, match="other transitions"):

@@ -1,4 +1,4 @@
-"""A collection of SQLModel objects enforces each constraint, or says that it does not."""
+"""A collection of SQLModel objects enforces each constraint, or refuses to write."""
 
 import pytest
 from model.cluster import client_of
@@ -27,12 +27,13 @@ class User(SQLModel):
 
 
 @pytest.mark.parametrize(("model", "further"), [(Hero, []), (HeroTable, ["primary key on 'id'", "table=True"])])
-def test_the_warning_lists_every_ignored_constraint(model, further):
-    with Client("127.0.0.1:1") as unconnected, pytest.warns(UserWarning, match="Ringhold ignores") as caught:
-        unconnected.collection(model, prefix="hero/")
+def test_the_refusal_lists_every_ignored_constraint(model, further):
+    with Client("127.0.0.1:1") as unconnected, pytest.warns(UserWarning, match="slow.* index on 'age'"):  # noqa: SIM117
+        with pytest.raises(ModelMismatch, match="would not enforce") as caught:
+            unconnected.collection(model, prefix="hero/").ensure_indexes()
     unique = ["unique constraint on 'email'", "unique constraint on 'age', 'team'"]
-    for each in (*unique, "index on 'age'", "foreign key on 'team'", "check constraint", *further):
-        assert each in str(caught[0].message)
+    for each in (*unique, "foreign key on 'team'", "check constraint", *further):
+        assert each in str(caught.value)
 
 
 @virtual_time
