@@ -1,9 +1,12 @@
 """A node's data directory: a lock against a second process, and its identity. See docs/internals/formats.md."""
 
 import json
+import os
 import secrets
+import stat
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
@@ -114,6 +117,16 @@ class DataDirectory:
         if is_wildcard(host):
             host = "127.0.0.1"  # `::` also accepts IPv4, and many containers have no IPv6 address to connect to
         self._lock.add_line(f"{scheme} {host} {port}")
+
+    def hide_engine(self) -> None:
+        """Take the engine's directory from other users, to whom git, zip files and some copies open it.
+
+        The group keeps its access, by which Kubernetes shares a volume. Some file systems have no modes.
+        """
+        with suppress(OSError):  # the engine is new, or reports what is wrong when it is opened
+            status = self.engine_path.stat()
+            if status.st_mode & stat.S_IRWXO and status.st_uid == os.geteuid():  # others may depend on it otherwise
+                self.engine_path.chmod(stat.S_IMODE(status.st_mode) & ~stat.S_IRWXO)
 
     def identity(self) -> Identity | None:
         """The identity in the directory; None if the directory is new. Raises FolderError if it is damaged."""

@@ -128,6 +128,7 @@ def open_storage(
     if config.name == first_process_name(config.name):  # a further process has the engine of the first
         check_new_engine(config.engine, folder.identity())
     stored = start_generation(folder, config, above_generation, tls)
+    folder.hide_engine()
     sequenced = EngineOpener(
         folder=folder,
         identity=stored,

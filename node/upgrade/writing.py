@@ -82,6 +82,7 @@ async def write_new_files(
     with ExitStack() as stack:
         writers = {}
         for node_id, folder in members.items():
+            make_directory(folder.new_files / "engine")  # private, also once it has moved into the data directory
             engine = stack.enter_context(closing(open_engine(folder.identity.engine, folder.new_files / "engine")))
             engine.allow_format(FORMAT)
             while await engine.maintain():  # converts the files while they are empty

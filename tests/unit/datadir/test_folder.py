@@ -250,3 +250,14 @@ def test_the_health_check_gets_an_address_that_it_can_connect_to(tmp_path: Path,
     directory.publish_http_address("http", host, 80)
     directory.close()
     assert (tmp_path / "node.lock").read_text().splitlines()[1] == f"http {published} 80"
+
+
+@pytest.mark.parametrize(("before", "after"), [(0o755, 0o750), (0o2777, 0o2770), (0o700, 0o700)])
+def test_other_users_lose_access_to_the_engine_of_a_copied_directory(tmp_path: Path, before: int, after: int) -> None:
+    folder = DataDirectory(tmp_path)
+    folder.hide_engine()  # a new directory has none
+    folder.engine_path.mkdir()
+    folder.engine_path.chmod(before)
+    folder.hide_engine()
+    folder.close()
+    assert folder.engine_path.stat().st_mode & 0o7777 == after
