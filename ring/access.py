@@ -1,7 +1,7 @@
 """Users, roles and tokens, and what they allow. They are a part of the topology, so every node knows them.
 
 Grants belong to roles, and users have roles. A request belongs to a user if it carries one of the user's tokens. As
-long as there are no users, every request is allowed. See docs/operate/security.md.
+long as there are no users, those whom a node trusts may do everything. See docs/operate/security.md.
 """
 
 import re
@@ -173,14 +173,14 @@ class Token:
 
 @dataclass(frozen=True, slots=True)
 class DeleteUser:
-    """Deletes a user with all tokens. Refused for the last user, because everything would be allowed after that."""
+    """Deletes a user with all tokens. Refused for the last user, because that would turn authentication off."""
 
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class DeleteAllUsers:
-    """Deletes all users and tokens. After that, every request is allowed."""
+    """Deletes all users and tokens. After that, those whom a node trusts may do everything."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,7 +358,7 @@ class AccessRules:
                     ids = ended.get(token_id, (BEFORE_ALL_SESSIONS,))
                     ended[token_id] = tuple(sorted({*ids, max(session_id, ids[0])})[-ENDED_SESSIONS_MAX:])
         if not users and not may_end_without_users:
-            raise InvalidAccessRules("the last user can't be deleted like this: every request would be allowed")
+            raise InvalidAccessRules("the last user can't be deleted like this: that would turn authentication off")
         return AccessRules(
             tuple(sorted(users.values(), key=attrgetter("name"))),
             tuple(sorted(roles.values(), key=attrgetter("name"))),

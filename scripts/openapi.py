@@ -180,7 +180,7 @@ def document() -> str:
         "info": {
             "title": "Ringhold",
             "version": "1",
-            "description": "The data API. Every node answers for every key. A cluster without users needs no token.",
+            "description": "The data API. Every node answers for every key. Without users, its owner needs no token.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "security": [{"token": []}],

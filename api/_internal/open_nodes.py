@@ -14,7 +14,10 @@ FIRST_USER_COMMAND = (
     "`ringhold user create root --role admin --endpoints ADDRESS`, with the gRPC address that the node listens on, "
     "and with --tls-ca-file if it uses TLS"
 )
-CLOSING_ADVICE = f"To require a token, run this on the machine of a node, as its user: {FIRST_USER_COMMAND}."
+CLOSING_ADVICE = (
+    f"To require a token, run this on the machine of a node, as its Unix user or root: {FIRST_USER_COMMAND}. "
+    'To keep running applications served, follow "Close an open cluster" in docs/operate/security.md instead.'
+)
 
 
 def open_nodes_text(names: Sequence[str]) -> str:

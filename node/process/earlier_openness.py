@@ -24,7 +24,8 @@ def check_no_client_is_cut_off(config: NodeConfig, opened: OpenedDirectory) -> N
         raise StartupError(
             "this cluster has no users, and the release that last ran this node served anyone who could connect. This "
             "release would refuse those clients. To keep serving them, set RINGHOLD_TRUST=everyone. To serve only "
-            "this machine, set it to host, or to owner for only the node's Unix user. See docs/operate/upgrade.md"
+            "this machine, set it to host, or to owner for only the node's Unix user. See docs/operate/upgrade.md, "
+            '"Upgrade a cluster without users"'
         )
     # It is written before the start itself, so it is durable whenever that is.
     engine.write(WriteBatch({TRUST_GENERATION_KEY: add_checksum(opened.identity.generation.to_bytes(8))}))

@@ -1,10 +1,10 @@
 """Creates the first users from token files, for an unattended setup. See docs/operate/security.md."""
 
-import re
 from hashlib import sha256
 from pathlib import Path
 
 from ...api._internal.host.files import read_plain_utf8
+from ...api._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ...api._internal.wire.access import message_of
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
@@ -15,7 +15,6 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .startup import StartupError
 
-TOKEN = re.compile(rb"[!-~]{32,256}")
 FILE_BYTES_MAX = 1_024
 RETRY_S = 0.25
 CHANGE_S_MAX = 5.0
@@ -36,8 +35,8 @@ def read_first_users(folder: Path) -> ChangeAccessRequest:
     for name, token in tokens.items():
         if name not in list(Right):
             raise StartupError(f"first_users_dir: {folder / name} is not named after a permission: {', '.join(Right)}")
-        if not TOKEN.fullmatch(token):
-            raise StartupError(f"first_users_dir: {folder / name} must have 32 to 256 ASCII characters without spaces")
+        if not OWN_TOKEN.fullmatch(token):
+            raise StartupError(f"first_users_dir: {folder / name} must have {OWN_TOKEN_RULE}")
         if name != Right.ADMIN:  # every cluster has that role
             operations.append(Role(name, (Grant(Right(name)),)))
         operations += [User(name, (name,)), Token(sha256(token).digest(), name)]

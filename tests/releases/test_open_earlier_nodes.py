@@ -17,7 +17,7 @@ def reported(endpoint, token=None):
 def test_an_earlier_node_is_not_called_closed_without_a_user(tmp_path):
     """It is unknown until there is one. If the earlier node is the gateway, all nodes are unknown."""
     old, new = nodes = node_processes(tmp_path, 2, ["--insecure", "--partitions", "1"])
-    old.release = RELEASE_0_7
+    old.release, new.environment = RELEASE_0_7, {"RINGHOLD_TRUST": "everyone"}
     old_address, new_address = old.grpc, new.grpc
     for node in nodes:
         node.arguments = [*node.arguments, "--advertise-grpc", node.grpc]

@@ -63,7 +63,7 @@ COMMANDS = (
     "user list",
     "token create root",
     "token list",
-    "user delete-all",
+    "user delete-all --yes",
 )
 """They run in this order against a single node. A release that lacks one ends it with the exit code of wrong usage."""
 

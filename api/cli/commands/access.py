@@ -11,15 +11,19 @@ from typing import TYPE_CHECKING, Annotated
 
 from ..._internal.durations import parse_duration
 from ..._internal.host.system import set_mode
+from ..._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, UsageError, print_error
-from ..options import ClientOptions, as_bytes
-from ..output import number_view
+from ..options import ClientOptions, as_bytes, edited_text, read_input
+from ..output import count_text, number_view
 from ..views.access import identity_view, roles_view, token_view, tokens_view, users_view
+from .records import confirm_or_fail
 
 if TYPE_CHECKING:
     from ....ring.access import AccessOperation
-    from ...client import AccessList, Client, Grant
+    from ...client import AccessChange, AccessList, Client, Grant
+
+NEW_SECRET_COMMAND = "`openssl rand -hex 32`"  # noqa: S105
 
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
@@ -30,7 +34,7 @@ IfExists = Annotated[bool, option("--if-exists", "Succeed even if it does not ex
 app = Commands("Access")
 user = app.group(
     "user",
-    "Manage users. Without users, everything is allowed.",
+    "Manage users. Without users, those whom a node trusts may do everything.",
     "ringhold user create root --role admin",
     "ringhold user list",
 )
@@ -45,18 +49,49 @@ token = app.group(
 )
 
 
-@user.subcommand("create", "ringhold user create root --role admin -o plain > token")
-def create_user(options: ClientOptions, name: UserName, role: Roles = None) -> None:
-    """Create a user and print its first token.
+@user.subcommand(
+    "create",
+    "ringhold user create root --role admin -o plain > token",
+    "ringhold user create shop --role shop --token-from shop.token",
+)
+def create_user(
+    options: ClientOptions,
+    name: UserName,
+    role: Roles = None,
+    token_from: Annotated[
+        str | None, option("--token-from FILE", "Register the token in this file instead of a new one. `-` is stdin.")
+    ] = None,
+) -> None:
+    """Create a user and print its first token, which can't be shown again.
 
-    The first user must have the role admin, and must be created on the machine of a node. From then on, each request
-    needs a token. The token can't be shown again.
+    The first user must have the role admin. Create it on the machine of a node, as the node's Unix user or as root.
+    From then on, each request needs a token.
+
+    A cluster without users ignores tokens. To close it without an outage, first give the applications a token, and then
+    register it with `--token-from`.
     """
+    from ...client._core.access import token_operation, user_operation
+
+    given = None if token_from is None else token_operation(read_own_token(token_from), name, None, "")
     with options.connect() as client:
-        if any(user.name == name for user in client.admin.list_access().users):
+        access = client.admin.list_access()
+        if any(user.name == name for user in access.users):
             raise CommandFailed(f"user {name} exists; `ringhold user set` changes its roles")
-        created = client.admin.create_user(name, roles=role or ())
-    show_token(options, f"user {name} created", created)
+        if given is None:
+            show_token(options, f"user {name} created", client.admin.create_user(name, roles=role or ()))
+            return
+        if holder := next((each.user for each in access.tokens if each.id == given.id), None):
+            raise CommandFailed(f"that token belongs to user {holder}; create another with {NEW_SECRET_COMMAND}")
+        changed = client.admin.change_access(user_operation(name, role or ()), given)
+    show_change(options, f"user {name} created", changed)
+
+
+def read_own_token(path: str) -> str:
+    """A token that the cluster has not generated. Raises UsageError if it could be guessed or can't be sent."""
+    content = edited_text(read_input(path, "the token"), "the token").strip()
+    if not OWN_TOKEN.fullmatch(content):
+        raise UsageError(f"the token must have {OWN_TOKEN_RULE}; create one with {NEW_SECRET_COMMAND}")
+    return content.decode()
 
 
 @user.subcommand("set", "ringhold user set shop --role orders --role metrics")
@@ -71,7 +106,7 @@ def set_roles(options: ClientOptions, name: UserName, role: Roles = None, force:
 def delete_user(options: ClientOptions, name: UserName, force: Force = False, if_exists: IfExists = False) -> None:
     """Delete a user with all tokens.
 
-    The last administrator can't be deleted. `ringhold user delete-all` removes the access control.
+    The last administrator can't be deleted. `ringhold user delete-all` deletes all users.
     """
     from ...client import DeleteUser
 
@@ -79,11 +114,23 @@ def delete_user(options: ClientOptions, name: UserName, force: Force = False, if
 
 
 @user.subcommand("delete-all", "ringhold user delete-all")
-def delete_all_users(options: ClientOptions) -> None:
-    """Delete all users and tokens, which turns authentication off for everyone."""
+def delete_all_users(
+    options: ClientOptions, yes: Annotated[bool, option("--yes -y", "Delete them without asking.")] = False
+) -> None:
+    """Delete all users and tokens, after confirmation.
+
+    Each node then gives full access to those whom its setting `trust` names, and refuses everybody else.
+    """
     from ...client import DeleteAllUsers
 
-    change(options, "all users deleted: every request is allowed", DeleteAllUsers())
+    if not yes:
+        with options.connect() as client:
+            users = count_text(len(client.admin.list_access().users), "user")
+        confirm_or_fail(
+            f"Delete {users} with all tokens? Clients that the nodes trust get full access, and others are refused.",
+            "nothing was deleted",
+        )
+    change(options, "all users deleted", DeleteAllUsers())
 
 
 @user.subcommand("list", "ringhold user list")
@@ -199,6 +246,10 @@ def change(
                 raise
             what = str(missing)  # the deletion is still sent, because the node that was asked may be behind
         changed = client.admin.change_access(operation)
+    show_change(options, what, changed)
+
+
+def show_change(options: ClientOptions, what: str, changed: "AccessChange") -> None:
     options.show(number_view(changed.epoch, what, asdict(changed)))
     if changed.unconfirmed_nodes:
         late = ", ".join(changed.unconfirmed_nodes)

@@ -30,7 +30,7 @@ def token_view(what: str, token: str) -> OutputView:
 def users_view(access: "AccessList") -> OutputView:
     rows = [(user.name, ",".join(user.roles)) for user in access.users]
     fields = {"users": list(map(asdict, access.users))}
-    return list_view(("user", "roles"), rows, "There are no users: every request is allowed.", fields)
+    return list_view(("user", "roles"), rows, "There are no users: those whom a node trusts may do everything.", fields)
 
 
 def roles_view(access: "AccessList") -> OutputView:
@@ -53,7 +53,7 @@ def identity_view(identity: "AuthenticatedUser") -> OutputView:
     text = (
         f"user {identity.user}, permissions: {rights}"
         if identity.user
-        else "The cluster has no users: everything is allowed."
+        else "The cluster has no users, and this node trusts you: everything is allowed."
     )
     if limits := limits_text(identity):
         text += f"; limits on each node: {limits}"

@@ -213,7 +213,7 @@ def security_lines(status: "ClusterStatus") -> "Iterator[Text]":
             yield styled(f"{what} of {each.node.name} {when}", "yellow" if left_s > 0 else "bold red")
     insecure = [each.node.name for each in status.nodes if each.insecure]
     if insecure:
-        yield styled(f"without TLS, and open to other machines: {', '.join(insecure)}", "yellow")
+        yield styled(f"reachable from other machines without TLS: {', '.join(insecure)}", "yellow")
 
 
 def chain_expires_in_s(status: "NodeStatus") -> float | None:

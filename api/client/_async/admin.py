@@ -199,8 +199,8 @@ class AsyncAdmin:
 
         The call returns once the nodes enforce the new rules. See `change` for errors.
 
-        A cluster without users allows every request. The first user must have the `admin` role, and must be created
-        from a machine that runs a node.
+        The first user must have the `admin` role. Create it on the machine of a node, as the node's Unix user or as
+        root.
         """
         return await self._run(self._core.change_access(change_access_request(operations), timeout))
 

@@ -46,7 +46,7 @@ class AccessChange:
 class AuthenticatedUser:
     """A client's user, with its permissions and rate limits (see `Role`).
 
-    `user` is empty if the cluster has no users, in which case every request is allowed.
+    `user` is empty if the cluster has no users, in which case the node trusts this client with everything.
     """
 
     user: str

@@ -55,6 +55,8 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
         return
     except RingholdError as error:
         advice = "If a node does not start, run `ringhold doctor node` on its machine."
+        if error.reason == Reason.NOT_LOCAL:
+            advice = "Run this command on the machine of a node, as its Unix user or as root."
         yield Finding("failure", "connection", error_message(error), advice)
         return
     nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)

@@ -16,7 +16,6 @@ from pathlib import Path
 from .... import __version__
 from ....api._internal.host import system
 from ....api._internal.local.locks import is_locked
-from ....api._internal.open_nodes import CLOSING_ADVICE
 from ....api._internal.wire.addresses import parse_address
 from ....api.cli.errors import CommandFailed
 from ....api.cli.output import size_text
@@ -81,7 +80,6 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
     yield from check_secret(config, user)
     yield from check_directory(config, user)
     yield from check_certificate(config, user)
-    yield from check_access(config)
     yield judge_descriptors(0, without_reserve(system.descriptors_max()))
 
 
@@ -294,10 +292,3 @@ def check_certificate(config: NodeConfig, user: NodeUser | None) -> Iterator[Fin
     for host in dict.fromkeys(parse_address(each)[0] for each in (config.grpc_address, config.http_address)):
         if not is_valid_for(tls.credentials, host):
             yield Finding("warning", "certificate", f"clients that connect to {host} reject it", advice)
-
-
-def check_access(config: NodeConfig) -> Iterator[Finding]:
-    """Report settings that leave a node open. That is no warning, because its cluster may have users."""
-    if config.is_open_without_users and config.first_users_dir is None:
-        message = "while the cluster has no users, anyone who can connect to this node can read and change all data"
-        yield Finding("ok", "access", message, f"{CLOSING_ADVICE} Until then, --trust host refuses other machines.")

@@ -9,7 +9,7 @@ from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY, number_in
 from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
-PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"})
+PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "via"})
 """Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""
 
 

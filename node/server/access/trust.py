@@ -19,15 +19,11 @@ from .unix_users import UnknownUnixUser, unix_user_of
 
 ROOT = 0
 
-CREATE_A_USER = (
-    "To get a token, run this as the node's user on its machine, or with `docker exec` or `kubectl exec` in its "
-    f"container: {FIRST_USER_COMMAND}"
-)
-CREATE_USERS_UNATTENDED = "To get a token, start the node with RINGHOLD_FIRST_USERS_DIR"
-TRUST_HOST = "RINGHOLD_TRUST=host admits all users of the node's machine, and the host of its container"
-TRUST_EVERYONE = (
-    "RINGHOLD_TRUST=everyone admits anyone who can connect, such as other containers and clients of Docker Desktop"
-)
+# A refusal must fit into MESSAGE_BYTES_MAX, or gRPC clients get it without its middle.
+CREATE_A_USER = f"For a token, run as the node's user on its machine, or by `docker exec`: {FIRST_USER_COMMAND}"
+CREATE_USERS_UNATTENDED = "For a token, start the node with RINGHOLD_FIRST_USERS_DIR"
+TRUST_HOST = "RINGHOLD_TRUST=host to admit its machine or its container's host"
+TRUST_EVERYONE = "RINGHOLD_TRUST=everyone to admit anyone, such as other containers and Docker Desktop"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,21 +45,21 @@ class Trust:
         if self.level == "owner":
             self._check_owner(
                 caller,
-                "this cluster has no users yet, so a node serves only its own Unix user and root",
-                f". Without a token, the node's setting {TRUST_HOST}, and {TRUST_EVERYONE}",
+                "this cluster has no users yet, so a node serves only its Unix user and root",
+                f". Or start the node with {TRUST_HOST}, or {TRUST_EVERYONE}",
             )
         elif not is_from_this_machine(peer := caller.address()) and ip_of(peer) not in self.gateways:
             raise error_for(
                 Reason.NOT_LOCAL,
                 f"this cluster has no users yet, so this node serves only its own machine, and not {ip_of(peer)}. "
-                f"{CREATE_A_USER}. Without a token, the node's setting {TRUST_EVERYONE}",
+                f"{CREATE_A_USER}. Or start the node with {TRUST_EVERYONE}",
             )
 
     def check_may_create_users(self, caller: Caller) -> None:
         """Raises Unavailable (NOT_LOCAL) unless the caller is the owner, whom the first user would lock out."""
         # Other systems don't tell the user of a connection, so there the machine is all that a node can go by.
         if sys.platform == "linux" or caller.is_forwarded or not is_from_this_machine(caller.address()):
-            self._check_owner(caller, "only the Unix user of a node, or root, can create the first user")
+            self._check_owner(caller, "the first user must be created by the Unix user of a node or by root")
 
     def _check_owner(self, caller: Caller, rule: str, alternatives: str = "") -> None:
         try:
@@ -78,11 +74,11 @@ class Trust:
         if caller.is_forwarded:
             return "a proxy has forwarded this request"
         if not is_from_this_machine(peer := caller.address()):
-            return f"this client connects from {ip_of(peer)}, outside of the node's machine or container"
+            return f"this client is elsewhere, at {ip_of(peer)}"
         user = caller.unix_user() if caller.unix_user else self._unix_user_at(peer)
         if user is None:
             raise UnknownUnixUser("the kernel reports no open socket for it, as if its address had been translated")
-        return "" if user in (ROOT, os.geteuid()) else f"this client runs as the user with the id {user}"
+        return "" if user in (ROOT, os.geteuid()) else f"this client runs as user {user}"
 
     def _unix_user_at(self, peer: str) -> int | None:
         """The user of a client of grpcio's server. Raises UnknownUnixUser.

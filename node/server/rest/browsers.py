@@ -1,6 +1,6 @@
 """Keeps the web pages of others away from a node that their visitor can reach. See SECURITY.md.
 
-A node without users trusts every connection from its machine, and a browser there makes connections for any page.
+A node without users trusts its owner's connections, and the owner's browser makes connections for any page.
 """
 
 import ipaddress

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
@@ -24,9 +24,6 @@ from ..methods import KV, Method
 from .models import AnswerModel
 from .problems import malformed
 
-if TYPE_CHECKING:
-    from ..http_connections import HttpConnection
-
 JSON_TYPE: Final = "application/json"
 
 PRESENCE_INTERVAL_S = 0.1
@@ -43,7 +40,7 @@ def http_caller(request: web.BaseRequest, headers: Iterable[tuple[str, str]]) ->
         address,
         certificate=lambda: Subject.find(uris_in(request.get_extra_info("peercert"))),
         has_gone=lambda: request.transport is None or request.transport.is_closing(),
-        unix_user=cast("HttpConnection", request.protocol).peer_socket.unix_user,
+        unix_user=cast("Any", request.protocol).peer_socket.unix_user,  # of `HttpConnection`, which imports this module
     )
 
 

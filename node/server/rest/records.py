@@ -22,6 +22,7 @@ from ....api._internal.wire.commands import REQUEST_ID_PATTERN, request_id_of
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.limits import KIB, TTL_MS_MAX, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
+from ..access.caller import PROXY_HEADERS
 from . import models
 from .call import RestCall, Route
 from .etags import TAG, VERSION, has_tag, tag_of, version_in
@@ -50,7 +51,6 @@ PROXY_BYTES_MAX = 3 * KIB
 """nginx answers 502 if the headers exceed 4 KiB. The other headers take up to 1 KiB."""
 FETCH_BYTES_MAX = 15 * KIB
 """`fetch` of Node.js fails above 16 KiB."""
-PROXY_HEADERS = ("Via", "Forwarded", "X-Forwarded-For", "X-Forwarded-Proto", "X-Real-IP")
 
 NAME = r"([!-$&-+\x2d-<>-~]|%[0-9A-Fa-f]{2})+"
 """Escapes, and visible ASCII characters except for `,` and `=`. Clients do not agree on the encoding of others."""

@@ -6,6 +6,7 @@ import sys
 from hashlib import sha256
 
 import pytest
+from support.command_line import runner_for
 from support.nodes import node_processes, run_ringhold, running_nodes
 
 from ringhold import Client, DeleteUser, Grant, RevokeToken, Right, Role, User
@@ -51,6 +52,31 @@ def test_mistakes_change_nothing(tmp_path):
         assert ringhold("role set slow read --requests-per-s-max 5 --written-bytes-per-s-max 70").returncode == 0
         assert "slow\tread\t5 requests/s, 70 written bytes/s" in ringhold("role list -o plain").stdout
         assert ringhold(f"{revoke} --force").returncode == 0
+
+
+def test_a_given_token_is_registered_and_all_users_are_deleted_only_after_confirmation(
+    tmp_path, monkeypatch, capsysbinary
+):
+    """A token that could be guessed is refused, and so is that of another user, who would lose it."""
+    token, file = "0123456789abcdef" * 2, tmp_path / "token"
+    with running_nodes(node_processes(tmp_path, 1, ["--partitions", "1"])) as (node,):
+        ringhold = runner_for([node.grpc], monkeypatch, capsysbinary)
+        create = ("user", "create", "--role", "admin", "--token-from", str(file))
+        for invalid in ("", token[:-1], f"{token} {token}"):
+            file.write_text(invalid)
+            assert "32 to 256 ASCII characters" in ringhold(*create, "app").err
+        file.write_text(f"{token}\r\n", encoding="utf-8-sig")
+        created = ringhold(*create, "app")
+        assert created.code == 0
+        assert token.encode() not in created.out
+
+        monkeypatch.setenv("RINGHOLD_TOKEN", token)
+        assert "belongs to user app" in ringhold(*create, "other").err
+        assert "add --yes" in ringhold("user", "delete-all", stdin=b"").err
+        assert ringhold("user", "delete-all", stdin=b"n\n").code != 0
+        assert ringhold("user", "list", "-o", "plain").out == b"app\tadmin\n"
+        assert ringhold("user", "delete-all", stdin=b"y\n").code == 0
+        assert ringhold("user", "list", "-o", "plain").out == b""
 
 
 @pytest.mark.parametrize(

@@ -59,7 +59,7 @@ def test_a_node_with_tls_warns_while_it_has_no_user(tmp_path: Path, monkeypatch,
         assert places_that_warn(ringhold, browser) == set()
         assert json.loads(ringhold("status", "-o", "json").out)["nodes"][0]["is_open"] is False
 
-        assert ringhold("user", "delete-all").code == 0
+        assert ringhold("user", "delete-all", "--yes").code == 0
         assert places_that_warn(ringhold, browser) == EVERYWHERE
         assert logged_changes(node) == ["node_open", "node_closed", "node_open"]
 

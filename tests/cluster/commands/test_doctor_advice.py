@@ -15,12 +15,12 @@ import pytest
 from support.command_line import RunCommand, runner_for
 from support.node_certificates import certificates, shorten_authority
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.operator_guides import blocks_of
 
 from ringhold import Client, Tls
 
 pytestmark = pytest.mark.long
 
-GUIDES = Path(__file__).resolve().parents[3] / "docs" / "operate"
 ALONE = ["--partitions", "2", "--replication-factor", "1"]
 
 
@@ -60,11 +60,6 @@ def follow(ringhold: RunCommand, finding: dict, **placeholders: str) -> str:
 
 def samples(metrics: str, name: str) -> list[float]:
     return [float(value) for value in re.findall(rf"^ringhold_{name}(?:{{.*}})? (.+)", metrics, re.MULTILINE)]
-
-
-def blocks_of(guide: str, heading: str) -> list[str]:
-    section = (GUIDES / guide).read_text().partition(f"# {heading}\n")[2].partition("\n#")[0]
-    return re.findall(r"^```sh\n(.*?)^```", section, re.DOTALL | re.MULTILINE)
 
 
 def run_block(block: str) -> None:

@@ -46,5 +46,6 @@ async def test_a_cluster_serves_at_the_round_trip_of_its_setting(tmp_path: Path)
                 *("--advertise-grpc", far[node.grpc], "--advertise-http", far[node.http]),
                 *("--seeds", ",".join(far[each.http] for each in nodes), "--bootstrap-expect", "3"),
                 *("--partitions", "4", "--round-trip-ms-max", str(ROUND_TRIP_MS), "--insecure"),
+                *("--trust", "everyone"),
             ]
         await asyncio.to_thread(serve_through_a_crash, nodes, Tls(folder / "ca.crt"))

@@ -387,7 +387,16 @@ def test_an_open_node_warns_until_it_has_a_user(browser: Browser, tmp_path: Path
     (node,) = node_processes(tmp_path, 1)
     endpoint = node.grpc
     node.grpc = endpoint.replace("127.0.0.1", "0.0.0.0")
-    node.arguments = ["--insecure", "--advertise-grpc", endpoint, "--partitions", "4", "--replication-factor", "1"]
+    node.arguments = [
+        "--insecure",
+        "--trust=everyone",
+        "--advertise-grpc",
+        endpoint,
+        "--partitions",
+        "4",
+        "--replication-factor",
+        "1",
+    ]
     with running_nodes([node]), browser.new_context(viewport=WIDE) as context, Client(endpoint, timeout=60) as client:
         page = context.new_page()
         page.goto(f"http://{node.http}/")

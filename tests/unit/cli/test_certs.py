@@ -49,7 +49,7 @@ def test_status_names_certificates_that_expire_soon() -> None:
     assert list(map(str, security_lines(status))) == [
         "the certificate of b expires in 1 day",
         "the certificate of c has expired",
-        "without TLS, and open to other machines: d",
+        "reachable from other machines without TLS: d",
     ]
     _, _, cell = COLUMNS["certificate"]
     assert list(map(cell, nodes)) == ["40d", "36h", "expired", "-"]

@@ -192,13 +192,3 @@ def test_open_nodes_are_named_and_leave_the_exit_code(reported: dict, messages: 
     for finding, message in zip(check_access(status), messages, strict=True):
         assert (finding.level, finding.label) == ("ok", "note")
         assert message in finding.message
-
-
-@pytest.mark.parametrize(
-    ("flags", "count"), [([], 0), (["--trust=everyone"], 1), (["--trust=everyone", "--first-users-dir=users"], 0)]
-)
-def test_settings_that_leave_a_node_open_are_named(ringhold, tmp_path: Path, flags: list[str], count: int) -> None:
-    grpc, http = free_ports(2)
-    addresses = ["--grpc", f"0.0.0.0:{grpc}", "--advertise-grpc", f"127.0.0.1:{grpc}", "--http", f"127.0.0.1:{http}"]
-    ended = ringhold("doctor", "node", "--data-dir", str(tmp_path), "--insecure", *addresses, *flags, "-o", "plain")
-    assert ended.out.count(b"ringhold user create") == count

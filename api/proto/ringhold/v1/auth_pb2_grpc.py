@@ -54,7 +54,7 @@ class AuthServicer(object):
 
     def ChangeAccess(self, request, context):
         """ChangeAccess creates, replaces and deletes users, roles and tokens. It is idempotent, and returns when the nodes
-        use the new rules. While there are no users, it must come from the called node's machine.
+        use the new rules. While there are no users, it must come from the called node's Unix user or root.
 
         It needs RIGHT_ADMIN.
         """

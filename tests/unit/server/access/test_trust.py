@@ -10,6 +10,7 @@ import pytest
 from support.call_server import plain_caller
 from support.nodes import wait_until
 
+from ringhold.api._internal.wire.status import shortened_text
 from ringhold.api.errors import Unavailable
 from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
 from ringhold.node.server.access.trust import Trust, specific_addresses
@@ -32,18 +33,21 @@ CALLERS = {
     "other user": caller_from("127.0.0.1", os.geteuid() + 1),
     "closed": caller_from("127.0.0.1", None),
     "gateway": caller_from(GATEWAY, None),
-    "other host": caller_from("203.0.113.9", None),
+    "other host": plain_caller(address="ipv6:%5B2001:db8:aaaa:bbbb:cccc:dddd:eeee:ffff%5D:5000"),
     **{header: caller_from("127.0.0.1", 0, header) for header in PROXY_HEADERS},
 }
 
 
 def admitted_by(check: Callable[[Caller], None]) -> set[str]:
     admitted = set(CALLERS)
+    messages = []
     for name, caller in CALLERS.items():
         try:
             check(caller)
-        except Unavailable:
+        except Unavailable as error:
             admitted.remove(name)
+            messages.append(error.message)
+    assert [shortened_text(each) for each in messages] == messages
     return admitted
 
 
