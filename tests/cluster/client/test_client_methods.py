@@ -113,7 +113,7 @@ async def test_concurrent_transactions_lose_no_update(shared_three: Sequence[Nod
 def test_a_view_stays_in_its_namespace(codec: Any, value: Any, shared_three: Sequence[NodeProcess]) -> None:
     """Also with an open range, in an index, and in a watch."""
     with Client(shared_three[0].grpc, timeout=timedelta(seconds=20)) as client:
-        view = client.with_codec(codec).namespace("n").namespace("s/")
+        view = client.with_codec(codec).namespace("n", require_separator=False).namespace("s/")
         watches = view.watch(), view.watch(index=("ns", 1)), view.watch("b")
         client.batch([Set(key, b"\xc1", {"ns": 1}) for key in ("ns.", "ns0")])
         view.set("b", value, {"ns": 1})

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
 from pathlib import Path
 from types import SimpleNamespace
@@ -278,3 +278,12 @@ def test_declared_indexes_on_typed_columns_answer_as_sqlite_does(client: Client,
             assert expected
             assert [match.key for match in client.find(name, start=start)] == expected
             client.drop_index(name)
+
+
+def test_a_stored_ttl_that_looks_like_a_unix_time_is_imported(client: Client) -> None:
+    """Version 0.11.0 accepted such a number as a TTL."""
+    client.set("session", "", ttl=timedelta(seconds=(ttl_s := time.time())))
+    export_file(client, file := io.BytesIO())
+    client.delete("session")
+    import_file(client, io.BytesIO(file.getvalue()))
+    assert client.get("session").ttl_s == pytest.approx(ttl_s, abs=600)

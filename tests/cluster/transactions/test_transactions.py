@@ -153,7 +153,8 @@ def test_a_function_reads_its_writes_and_others_see_them_at_the_end(client: Clie
         txn.delete("new")
         txn.set("new", "1", keep_ttl=True)
         assert (txn.exists("b"), txn.get("b", default=7), txn.get("a").version) == (False, 7, 0)
-        assert values(client, "a", "b") == [b"10", b"10"]
+        with as_rival():
+            assert values(client, "a", "b") == [b"10", b"10"]
         return txn
 
     ended = client.transaction(function)
