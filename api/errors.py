@@ -90,6 +90,8 @@ class Reason(StrEnum):
     """A filter is not valid JSON, has an unknown operator, or is too large; correct it as the message says."""
     INDEX_NEEDED = "INDEX_NEEDED"
     """No index fits the filter, or a sort exceeds its `limit`; create an index on `fields`, or allow a scan."""
+    INDEX_NOT_FOUND = "INDEX_NOT_FOUND"
+    """A lookup's `index` is not declared and has no entries; fix the name, or pass `missing_ok`."""
     CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
     """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
     MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"
@@ -587,6 +589,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.QUERY_INVALID: InvalidRequest,
     Reason.FILTER_INVALID: InvalidRequest,
     Reason.INDEX_NEEDED: InvalidRequest,
+    Reason.INDEX_NOT_FOUND: InvalidRequest,
     Reason.CONSISTENCY_INVALID: InvalidRequest,
     Reason.MESSAGE_TOO_LARGE: InvalidRequest,
     Reason.MESSAGE_MALFORMED: InvalidRequest,

@@ -232,10 +232,12 @@ class Caller:
         return {
             "batch of Deletes": lambda: self.batch(map(Delete, self.keys)),
             "delete by query": lambda: self.count(
-                lambda: client.delete_matches("i0", whole_index=True, hash_tag=self.tag)
+                lambda: client.delete_matches("i0", whole_index=True, missing_ok=True, hash_tag=self.tag)
             ),
             "delete by filter": lambda: self.count(
-                lambda: client.delete_matches("i0", whole_index=True, hash_tag=self.tag, filter=self.shape.filter)
+                lambda: client.delete_matches(
+                    "i0", whole_index=True, missing_ok=True, hash_tag=self.tag, filter=self.shape.filter
+                )
             ),
             "expiry": self.expire,
             "range delete": lambda: self.count(lambda: client.delete_range(prefix=self.prefix)),

@@ -194,7 +194,7 @@ def holders_of(client: Client, retrier: Retrier, index: str, keys: dict[bytes, b
     """Pairs each restored key with another record that has its unique value now. `keys` maps values to keys."""
 
     def ask(fields: Sequence[set[bytes | None]]) -> list[tuple[bytes, bytes]]:
-        matches = client.find(index, tuple(AnyOf(*values) for values in fields), with_records=False)
+        matches = client.find(index, tuple(AnyOf(*values) for values in fields), with_records=False, missing_ok=True)
         return [(keys[each.index_value], each.key) for each in matches if each.index_value in keys]
 
     return [(key, holder) for query in queries_for(keys) for key, holder in retrier.call(ask, query) if key != holder]

@@ -343,7 +343,7 @@ class RestorePlanner:
         """Check that no record that stays has an explicit entry under one of these names, which blocks declaring it."""
         taken = names_with_entries(sender_of(self._client)) if names else []
         for name in sorted(names.intersection(taken)):
-            for match in self._client.find(name, with_records=False):
+            for match in self._client.find(name, with_records=False, missing_ok=True):
                 if self._stays(match.key):
                     raise RestoreRefused(
                         f"the backup declares index {name!r}, and the record {format_key(match.key)} of the cluster "

@@ -32,6 +32,7 @@ from .._internal.arguments import (
     wrong_type,
 )
 from .._internal.documents.json_values import digits_of, encode_json
+from .._internal.documents.untyped_json import encode_patched
 from .._internal.indexes.index_values import (
     INDEX_VALUE,
     INDEX_VALUE_TYPES,
@@ -215,6 +216,7 @@ class Patch(Conditional):
     minimum: Bounds | None = None
     maximum: Bounds | None = None
     keep_ttl: bool = True
+    literal_names: bool = False
 
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key, request.upsert = to_bytes("key", self.key), check_bool("upsert", self.upsert)
@@ -225,10 +227,18 @@ class Patch(Conditional):
         if self._has_edits():
             self._fill_edits(request.edits)
             return
-        request.merge = merge_text(self.merge)
+        request.merge, request.literal_names = self._checked_merge(), self.literal_names
         for path, number in (self.add or {}).items():
             digits = digits_of(f"add[{path!r}]", number)
             request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = digits
+
+    def _checked_merge(self) -> bytes:
+        merge = merge_text(self.merge)
+        if not check_bool("literal_names", self.literal_names) and merge:
+            from .._internal.documents.patch_names import check_names  # an application without patches starts faster
+
+            check_names(merge)
+        return merge
 
     def _has_edits(self) -> bool:
         """Whether the patch needs the `edits` message of feature level 3."""
@@ -243,7 +253,7 @@ class Patch(Conditional):
             fill_new_ttl,
         )
 
-        edits.merge = merge_text(self.merge)
+        edits.merge, edits.literal_names = self._checked_merge(), self.literal_names
         fill_edits(edits, {name: getattr(self, name) for name in EDIT_NAMES})
         if self.ttl is not None:
             checked_ttl_ms(self.ttl)
@@ -410,7 +420,7 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
 
 def merge_text(merge: Fields | None) -> bytes:
     if isinstance(merge, Mapping):
-        return encode_json(dict(merge))
+        return encode_patched(dict(merge))
     if not isinstance(merge, str | bytes | None):
         raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', merge)
     return to_bytes("merge", merge or b"")
@@ -418,7 +428,7 @@ def merge_text(merge: Fields | None) -> bytes:
 
 def check_edit_names(edits: Mapping[str, object]) -> None:
     """Raises TypeError for an unknown name among a method's `**edits`, so that a misspelt edit is not ignored."""
-    if unknown := edits.keys() - EDIT_NAMES:
+    if unknown := edits.keys() - MergeOptions.__optional_keys__:
         raise TypeError(f"a patch has no option {min(unknown)!r} here; its edits are {', '.join(EDIT_NAMES)}")
 
 
@@ -588,7 +598,13 @@ class EditOptions(TypedDict, total=False):
     maximum: Bounds | None
 
 
-class PatchOptions(IncrementOptions, EditOptions, total=False):
+class MergeOptions(EditOptions, total=False):
+    """The edits, and how the names of a merge patch are meant. A collection's model says that itself."""
+
+    literal_names: bool
+
+
+class PatchOptions(IncrementOptions, MergeOptions, total=False):
     """The options of `Client.patch` that do not determine the type of its result."""
 
     upsert: bool
@@ -607,7 +623,7 @@ class PatchProgress:
     resume_token: str | None
 
 
-class QueryPatchOptions(EditOptions, total=False):
+class QueryPatchOptions(MergeOptions, total=False):
     ttl: Duration | None
     keep_ttl: bool
     dry_run: bool
@@ -623,7 +639,7 @@ class CommitOptions(TypedDict, total=False):
     timeout: Duration | None
 
 
-class PatchFirstOptions(EditOptions, CommitOptions, total=False):
+class PatchFirstOptions(MergeOptions, CommitOptions, total=False):
     ttl: Duration | None
     keep_ttl: bool
 
@@ -680,6 +696,7 @@ class WatchOptions(StreamOptions, total=False):
     """The options of `Client.watch` that select no keys."""
 
     index: tuple[str, IndexValue | CompoundValue] | None
+    missing_ok: bool
 
 
 class ScanPageOptions(TypedDict, total=False):
@@ -709,6 +726,7 @@ class MatchOptions(TypedDict, total=False):
     where: Where | None
     filter: Filter | None
     hash_tag: Text | None
+    missing_ok: bool
     timeout: Duration | None
 
 

@@ -140,7 +140,7 @@ class Drill:
                 await ledger.check_records(reader.scan(**PAGES))
             for name in ledger.dataset.indexes:
                 async with self._step(f"verify the index {name} at {where}"):
-                    await ledger.check_index(name, reader.find(name, with_records=False, **PAGES))
+                    await ledger.check_index(name, reader.find(name, with_records=False, missing_ok=True, **PAGES))
 
     @asynccontextmanager
     async def _step(self, name: str) -> AsyncIterator[None]:

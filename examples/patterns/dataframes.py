@@ -15,11 +15,11 @@ class Trip:
 
 with Client() as client:
     drives = pd.DataFrame({"km": [4.5, None], "left": pd.to_datetime(["2026-07-01 09:30", None])}, index=["a", "b"])
-    drives["left"] = drives["left"].dt.tz_localize("Europe/Oslo")
+    drives["left"] = drives["left"].dt.tz_localize("Europe/Oslo").dt.tz_convert("UTC")
     rows = drives.astype(object).where(drives.notna(), None).to_dict("index")
     view = client.namespace("drive/").with_codec("json")
     view.set_many((str(key), row) for key, row in rows.items())
-    print(view.get("a").value)  # {'km': 4.5, 'left': '2026-07-01T09:30:00+02:00'}
+    print(view.get("a").value)  # {'km': 4.5, 'left': '2026-07-01T07:30:00+00:00'}
     print(view.get("b").value)  # {'km': None, 'left': None}
 
     trips = client.collection(Trip, prefix="trip/", key_type=int)

@@ -1,11 +1,11 @@
 """A music shop: a catalogue in pages, customers with credit and wish lists, and a dashboard. See README.md."""
 
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 from uuid import uuid4
 
-from ringhold import Aggregate, Client, CompareField, Index, Patch, Set
+from ringhold import Aggregate, Client, Codec, CompareField, Index, Patch, Set
 
 
 @dataclass
@@ -102,11 +102,11 @@ class Shop:
         """
         price = self.tracks.get(track_id).value.price
         country = self.customers.get(customer_id).value.country
-        invoice = asdict(Invoice(customer_id, country, datetime.now(UTC), price))
+        invoice = Invoice(customer_id, country, datetime.now(UTC), price)
         key = f"customer/{customer_id}"
         purchase = (
             self.client.namespace("music/")
-            .with_codec("json")
+            .with_codec(Codec.json(Invoice))
             .transact()
             .when(CompareField(key, "credit", ">=", price), CompareField(key, "deleted", "==", False))
             .then(Patch(key, add={"credit": -price}, remove={"wishes": [track_id]}), Set(f"invoice/{uuid4()}", invoice))

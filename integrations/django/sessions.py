@@ -112,7 +112,7 @@ def end_sessions(user: Any, *, keep: SessionBase | None = None) -> int:
     kept = records.key_of(keep.session_key) if keep is not None and keep.session_key else None
 
     def end_all(client: Client) -> int:
-        matches = client.find(records.index, records.index_value_of(user_id), with_records=False)
+        matches = client.find(records.index, records.index_value_of(user_id), with_records=False, missing_ok=True)
         return sum(client.delete(match.key) != 0 for match in matches if match.key != kept)
 
     return records.connection.run(end_all)

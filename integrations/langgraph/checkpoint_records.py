@@ -18,6 +18,7 @@ deleted or pruned past them. Further writes of a task are merged with `if_versio
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from itertools import groupby, islice
 
@@ -69,6 +70,8 @@ class CheckpointRecords:
 
     def __init__(self, client: Client, prefix: str) -> None:
         self._client = client
+        # The indexes have only explicit entries, so they are missing until the first checkpoint.
+        self._entries = partial(client.find, missing_ok=True)
         self._prefix = check_prefix(prefix)
 
     def write(self, envelope: Envelope, content: bytes, *, if_version: int | None = None) -> None:
@@ -166,21 +169,23 @@ class CheckpointRecords:
         self._delete(address.thread, self._scope(address.thread, address.namespace), self._position(address))
 
     def delete_run(self, run: str) -> None:
-        for match in self._client.find(RUNS, self._run_value(run)):
+        for match in self._entries(RUNS, self._run_value(run)):
             address = envelope_of(match.record.value).address
             self._delete(address.thread, self._position(address), self._position(address) + b"\0")
 
     def _delete(self, thread: str, start: bytes, end: bytes) -> None:
         """Deletes a range oldest first, a checkpoint before its tasks, and chunks last, so the rest stays readable."""
         for index in (CHECKPOINTS, CHUNKS) if start < end else ():
-            self._client.delete_matches(index, start=start, end=end, hash_tag=tag_of(thread), key_prefix=self._prefix)
+            self._client.delete_matches(
+                index, start=start, end=end, hash_tag=tag_of(thread), key_prefix=self._prefix, missing_ok=True
+            )
 
     def _get(self, thread: str, position: bytes) -> SavedCheckpoint | None:
-        return next(grouped(self._client.find(CHECKPOINTS, position, hash_tag=tag_of(thread))), None)
+        return next(grouped(self._entries(CHECKPOINTS, position, hash_tag=tag_of(thread))), None)
 
     def _last(self, thread: str, start: bytes, end: bytes) -> SavedCheckpoint | None:
         while start < end:
-            positions = self._client.find(
+            positions = self._entries(
                 CHECKPOINTS, start=start, end=end, hash_tag=tag_of(thread), descending=True, limit=1, with_records=False
             )
             if (match := next(positions, None)) is None:
@@ -196,7 +201,7 @@ class CheckpointRecords:
         tag = None if thread is None else tag_of(thread)
         bound = (after_all(b"") if before is None else before.encode(), b"")
         while True:
-            matches = self._client.find(
+            matches = self._entries(
                 CHECKPOINTS, start=start, end=after_all(start), hash_tag=tag, with_records=False, page_size=1_000
             )
             entries = ((self._id_in(match.index_value), match.key) for match in matches)
@@ -212,7 +217,7 @@ class CheckpointRecords:
             yield from (envelope_of(record.value) for record in self._client.get_many(page) if record is not None)
 
     def _find(self, thread: str, start: bytes, end: bytes, *, descending: bool) -> Iterator[Match]:
-        return self._client.find(
+        return self._entries(
             CHECKPOINTS, start=start, end=end, hash_tag=tag_of(thread), descending=descending, page_size=PAGE_RECORDS
         )
 

@@ -22,7 +22,7 @@ from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_c
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
 from ...api._internal.wire.status import as_repeatable, to_operation_error
-from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
+from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
@@ -59,6 +59,7 @@ from ..transactions.mutations import (
     record_not_allowed,
 )
 from ..transactions.submitter import Outcomes, Submitter
+from .patch_names import check_accepted_before, names_refusal
 
 OPERATION_WORK = 256
 """The work of passing on one light operation. A batch that exceeds a time slice yields before it begins."""
@@ -100,6 +101,8 @@ class BatchCommand(msgspec.Struct):
     has_patches: bool = False
     finds_anchor: bool = False
     followers: Sequence["BatchCommand"] = ()
+    misread: list[tuple[int, InvalidRequest]] = msgspec.field(default_factory=list)
+    """The positions of the patches that are refused for their names, unless an earlier attempt has applied them."""
 
     @property
     def lacks_anchor(self) -> bool:
@@ -182,6 +185,8 @@ class BatchInProgress:
         if request.request_id and not is_drawn(request.request_id):
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
+        if misread := [each for each in self._commands if each.misread and each.positions]:
+            await asyncio.gather(*map(self._settle_misread, misread))
         by_partition: dict[int, list[BatchCommand]] = {}
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
@@ -222,14 +227,33 @@ class BatchInProgress:
                         message = f"operation {position} of the batch is empty"
                         raise InvalidRequest(Reason.BATCH_OPERATION_EMPTY, message)
                     case kind:
-                        work += self._add_mutation(position, getattr(operation, kind), shared_id, topology)
+                        asked = getattr(operation, kind)
+                        command = self._command_for(partition_of(asked.key, partitions), asked, shared_id)
+                        if kind == "patch" and (refusal := await names_refusal([asked])) is not None:
+                            if not command.has_callers_id:
+                                raise refusal
+                            command.misread.append((position, refusal))
+                        work += self._add_mutation(position, asked, command, topology)
             except RingholdError as error:
                 self._fail((position,), error)
                 work += step_work if operation.HasField("patch") else 0  # it may have been parsed to its end
 
-    def _add_mutation(self, position: int, asked: MutationRequest, shared_id: bytes, topology: Topology) -> int:
+    async def _settle_misread(self, command: BatchCommand) -> None:
+        """Fail a command with refused names, unless it is a retry. That spends the id of all its mutations."""
+        group, refusal = group_of_partition(command.partition), command.misread[0][1]
+        try:
+            self._limits.check_request_id(command.request_id)
+            await check_accepted_before(refusal, self._router, group, command.command(), self._deadline)
+        except RingholdError as error:
+            is_refused = error.reason == refusal.reason
+            message = "a patch with the same request ID and partition was refused; use a new request ID"
+            self._fail(command.positions, error_for(Reason.REQUEST_ABORTED, message) if is_refused else error)
+            for position, own in command.misread if is_refused else ():
+                self._fail((position,), own)
+            command.positions.clear()
+
+    def _add_mutation(self, position: int, asked: MutationRequest, command: BatchCommand, topology: Topology) -> int:
         """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
-        command = self._command_for(partition_of(asked.key, topology.partitions), asked, shared_id)
         if getattr(asked, "return_previous", False):
             raise previous_not_allowed()
         if type(asked) is kv_pb2.PatchRequest:

@@ -287,6 +287,8 @@ class Dispatcher:
             return handler
         if method.for_0_4 is not None and caller.release == "0.4.0":
             return partial(method.for_0_4, handler)
+        if method.for_0_11 is not None and caller.is_python_up_to_0_11:
+            return partial(method.for_0_11, handler)
         return partial(method.for_unnamed, handler) if caller.is_earlier_client else handler
 
     async def stream(

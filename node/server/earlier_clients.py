@@ -6,12 +6,14 @@ arguments. See docs/reference/grpc.md, "Releases of clients".
 
 from typing import Any
 
+from ...api._internal.documents.patch_names import may_have_misread_names, misread_names
 from ...api._internal.filters.parsing import OPERATOR_LEVELS
 from ...api._internal.indexes.index_definitions import LATEST_RULES, POSITION_RULES, IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog
-from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
+from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2, queries_pb2
 from ...ring.feature_levels import FILTERS_LEVEL
+from ..runtime.slices import with_pauses
 from .access.access_control import Handler
 
 RULES_MAX = LATEST_RULES
@@ -19,6 +21,26 @@ RULES_MAX = LATEST_RULES
 
 SIGNS_OF_LATER_NOTATION = ("~", *(name for name, level in OPERATOR_LEVELS.items() if level > FILTERS_LEVEL))
 """A definition without any of these needs no parsing, which each restore point would repeat for every index."""
+
+
+async def patch(handler: Handler, request: Any, *arguments: object) -> Any:
+    """Take the names in a patch, a batch or a transaction literally, as up to 0.11.0. The client can't say so."""
+    if isinstance(request, kv_pb2.PatchRequest):
+        request.literal_names = True
+    else:
+        is_batch = isinstance(request, kv_pb2.BatchRequest)
+        for operation in request.operations if is_batch else (*request.then, *request.otherwise):
+            if operation.HasField("patch"):
+                operation.patch.literal_names = True
+    return await handler(request, *arguments)
+
+
+async def patch_by_query(handler: Handler, request: Any, *arguments: object) -> Any:
+    """Like `patch`, but the top-level names that 0.11.0 has refused to store by a query stay refused."""
+    if may_have_misread_names(merge := request.edits.merge) and not request.edits.literal_names:
+        names = await with_pauses(misread_names(merge))
+        request.edits.literal_names = not any(each.is_top_level and not each.is_removed for each in names)
+    return await handler(request, *arguments)
 
 
 async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments: object) -> Any:

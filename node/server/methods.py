@@ -3,7 +3,7 @@
 server/dispatcher.py does for each request what its row says. A test compares the table with the .proto files.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Any, Final, Literal
@@ -113,6 +113,8 @@ class Method(AccessPolicy):
     """Serves a client that names no release, in the terms of 0.3.0. It gets the handler, and then its arguments."""
     for_0_4: Callable[..., Any] | None = None
     """Like `for_unnamed`, but for a client of 0.4.0. It requires `for_unnamed`."""
+    for_0_11: Callable[..., Any] | None = None
+    """Like `for_unnamed`, but for a Python client of any release up to 0.11.0. It requires `for_unnamed`."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     check_stock_request: Callable[[Any], None] | None = None
@@ -139,6 +141,8 @@ READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
 
 mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
 identified_mutation = partial(mutation, takes_request_id=True)
+LITERAL_PATCH: Final[Mapping[str, Any]] = dict.fromkeys(("for_unnamed", "for_0_11"), earlier_clients.patch)
+LITERAL_EDITS: Final[Mapping[str, Any]] = dict.fromkeys(("for_unnamed", "for_0_11"), earlier_clients.patch_by_query)
 administration = partial(Method, is_for_operators=True, is_rate_limited=False)
 """A method without a rate limit: clients need the topology, and administrators must be able to undo a limit."""
 
@@ -157,7 +161,7 @@ OPERATIONS: Final = (
     # Patch needs the read permission because its refusals reveal the value. `check_patch` counts its list first.
     identified_mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
                         check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch",
-                        long_list_reason=Reason.PATCH_INVALID),
+                        long_list_reason=Reason.PATCH_INVALID, **LITERAL_PATCH),
 )
 """The methods on one record, which can also be a part of a batch or a transaction."""
 
@@ -167,11 +171,12 @@ METHODS: Final = {method.name: method for method in (
     *OPERATIONS,
     Method(f"{KV}/Batch", kv_pb2.BatchRequest, lambda node: node.gateway.batch,
            check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, takes_request_id=True, lane="batches",
-           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
+           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, **LITERAL_PATCH),
     identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
                         check=rights.needs_for_transaction(OPERATION_CHECKS),
                         check_without_owners=rights.check_first_key,
-                        check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID),
+                        check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID,
+                        **LITERAL_PATCH),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: deprecated.resolve(node.gateway.resolve),
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
@@ -211,12 +216,12 @@ METHODS: Final = {method.name: method for method in (
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
-             long_list_reason=Reason.PATCH_INVALID),
+             long_list_reason=Reason.PATCH_INVALID, **LITERAL_EDITS),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
     identified_mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
                         check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
                         check_lists=lambda request, _: check_order_length(request.order_by),
-                        long_list_reason=Reason.PATCH_INVALID),
+                        long_list_reason=Reason.PATCH_INVALID, **LITERAL_EDITS),
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,

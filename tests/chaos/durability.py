@@ -192,7 +192,7 @@ class Rounds:
             return {
                 match.key
                 for number in sorted(numbers)
-                for match in client.find(ONCE_INDEX, b"%d" % int(number), with_records=False)
+                for match in client.find(ONCE_INDEX, b"%d" % int(number), with_records=False, missing_ok=True)
             }
 
 

@@ -14,6 +14,8 @@ from typing import Any, NamedTuple
 from unicodedata import normalize
 from uuid import UUID
 
+from ringhold.api.client._core.wire import CheckedFilter
+
 ABSENT = object()
 ORDERS = {"$lt": lt, "$lte": le, "$gt": gt, "$gte": ge}
 TYPED = ("$date", "$numberDecimal", "$uuid", "$caseless")
@@ -252,3 +254,8 @@ def with_later_operator(drawn: dict[str, Any], patterns: Sequence[str]) -> dict[
 def maybe_filter(dice: random.Random, chance: float = 0.4, words: Vocabulary = MODEL_VOCABULARY) -> str | None:
     """The text of a random filter, or None. Calls of the model test keep it as text, which can be hashed."""
     return json.dumps(draw_filter(dice, words), separators=(",", ":")) if dice.random() < chance else None
+
+
+def as_meant(text: str | None) -> Any:
+    """A drawn filter negates fields of the wrong type on purpose, which a bulk write would refuse as a mistake."""
+    return None if text is None else CheckedFilter(text)

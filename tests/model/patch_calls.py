@@ -38,7 +38,7 @@ class PatchMatches(QuietQuery):
     async def send(self, session: Session) -> Any:
         name, path, operand = self.edit
         refused: dict[bytes, Any] = {}
-        query = session.client.query(self.filter, prefix=self.prefix, allow_scan=True)
+        query = session.client.query(filters.as_meant(self.filter), prefix=self.prefix, allow_scan=True)
         count = await query.patch(on_refused=refused.__setitem__, dry_run=self.dry_run, **{name: {path: operand}})
         return count, sorted((key, error.reason) for key, error in refused.items())
 
@@ -87,7 +87,7 @@ class DeleteQuery(QuietQuery):
         return cls(like.filter, like.prefix)
 
     async def send(self, session: Session) -> Any:
-        return await session.client.query(self.filter, prefix=self.prefix, allow_scan=True).delete()
+        return await session.client.query(filters.as_meant(self.filter), prefix=self.prefix, allow_scan=True).delete()
 
     def expect(self, model: Model, world: World) -> Any:
         records = model.records.items()
@@ -116,7 +116,7 @@ class PatchFirst(QuietQuery):
 
     async def send(self, session: Session) -> Any:
         name, path, operand = self.edit
-        query = session.client.query(self.filter, prefix=self.prefix, allow_scan=True)
+        query = session.client.query(filters.as_meant(self.filter), prefix=self.prefix, allow_scan=True)
         try:
             record = await query.patch_first(skip_locked=self.skip_locked, **{name: {path: operand}})
         except RingholdError as error:

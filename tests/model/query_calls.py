@@ -126,8 +126,11 @@ class DeleteRange(Query):
         return cls(Keys.draw(palette), palette.dice.chance(0.2))
 
     async def send(self, session: Session) -> Any:
-        options = {"whole_cluster": self.keys.prefix == b"", "dry_run": self.dry_run}
-        return await session.client.delete_range(**self.keys.arguments(), **options)
+        arguments = self.keys.arguments()
+        arguments["filter"] = filters.as_meant(arguments.get("filter"))
+        return await session.client.delete_range(
+            **arguments, whole_cluster=self.keys.prefix == b"", dry_run=self.dry_run
+        )
 
     def expect(self, model: Model, world: World) -> Any:
         keys = self.keys.of(model)
@@ -243,7 +246,12 @@ class Selection(NamedTuple):
     def ask(self, method: Callable[..., Any], **options: Any) -> Any:
         values = tuple(each.argument() for each in self.leading)
         where = {name: selector.argument() for name, selector in self.where} or None
-        options |= {"where": where, "hash_tag": self.hash_tag, "filter": self.filter}
+        options |= {
+            "where": where,
+            "hash_tag": self.hash_tag,
+            "filter": filters.as_meant(self.filter),
+            "missing_ok": True,
+        }
         return method(self.index, *(values if len(values) < 2 else [values]), **options)
 
     def matches(self, model: Model) -> list[tuple[tuple[Any, ...], bytes]]:
@@ -326,7 +334,7 @@ class CountByValue(QuietQuery):
         client = session.client
         counts = [(rank(value), count) for value, count in await self.selection.ask(client.count_by_value)]
         looked_up = []
-        async for match in client.find(self.selection.index, limit=LOOKUPS_MAX, with_records=False):
+        async for match in client.find(self.selection.index, limit=LOOKUPS_MAX, with_records=False, missing_ok=True):
             value = match.decoded_index_value
             leading = tuple(Selector("is", (each,)) for each in (value if isinstance(value, tuple) else (value,)))
             found = self.selection._replace(leading=leading).ask(client.find)
@@ -507,7 +515,7 @@ class Watch(QuietQuery):
         if self.number in session.watches:
             session.watches.pop(self.number)[1].close()
         key = () if self.key is None else (self.key,)
-        options |= {"prefix": self.prefix, "index": self.index, "with_previous": self.with_previous}
+        options |= {"prefix": self.prefix, "index": self.index, "with_previous": self.with_previous, "missing_ok": True}
         session.watches[self.number] = self, await session.client.watch(*key, **options)
 
     async def send(self, session: Session) -> Any:

@@ -16,7 +16,6 @@ pytestmark = pytest.mark.filterwarnings(
     "ignore:numbers are stored as text",
     "ignore:.*sampled record",
     "ignore:.*got no entries",
-    "ignore:no matching record has the sort field",
 )
 
 SEEDS = range(30)

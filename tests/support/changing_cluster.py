@@ -74,7 +74,7 @@ class IndexReader:
 
     def _read_index(self, client: Client) -> list[tuple[bytes, bytes]]:
         found: list[tuple[bytes, bytes]] = []
-        for match in client.find(CONSTANT_INDEX, page_size=CONSTANT_PAGE_SIZE, with_records=False):
+        for match in client.find(CONSTANT_INDEX, page_size=CONSTANT_PAGE_SIZE, with_records=False, missing_ok=True):
             found.append((match.index_value, match.key))
             if len(found) % CONSTANT_PAGE_SIZE == 0:
                 self._stopped.wait(self._pause_s)

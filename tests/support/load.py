@@ -126,7 +126,7 @@ class LoadClient:
             self._history.pages.append(Page(query, None, found, False, (), invoked, time.monotonic(), invoked))
 
     def _matches(self, client: Client, query: Query) -> tuple[PageMatch, ...]:
-        matches = client.find(query.index, descending=query.descending, page_size=PAGE_SIZE)
+        matches = client.find(query.index, descending=query.descending, page_size=PAGE_SIZE, missing_ok=True)
         return tuple(
             PageMatch((match.index_value, match.key), match.record.value, match.record.version)
             for match in matches

@@ -13,8 +13,9 @@ from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, python_scalars, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
-from .json_values import digits_of, encode_json, stored_form, to_json_types
+from .json_values import digits_of, encode_json, to_json_types
 from .lists import has_converting, joined
+from .untyped_json import encode_patched, time_refusal
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -58,7 +59,7 @@ def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
     for kind, path, operand in given_edits(arguments):
         name = f"{kind.name.lower()}[{path!r}]"
         text = operand_text(kind, name, operand)
-        compared = _list_text(operand, _compared_form) if kind in CONVERTING_KINDS else b""
+        compared = _list_text(operand, _compared_text) if kind in CONVERTING_KINDS else b""
         text = with_resolved_zones(text) if kind in ZONED_KINDS else text
         add_edit(edits, kind, to_bytes(name, path).decode(), text, compared=with_resolved_zones(compared))
 
@@ -83,22 +84,29 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if kind is EditKind.REMOVE_WHERE:
         return to_bytes(name, filter_text(operand))
     if kind in LIST_KINDS:
-        return _list_text(operand, to_json_types if kind is EditKind.REMOVE else stored_form)
+        return _list_text(operand, encode_json if kind is EditKind.REMOVE else encode_patched)
     if isinstance(operand, str):
         return encode_json(operand)
     if kind is EditKind.ADD:
         return digits_of(name, operand).encode()
     if isinstance(operand, bool) or not isinstance(operand, int | float | Decimal | date | Mapping):
         raise wrong_type(name, "a number, a str, a datetime or a date", operand)
+    # The filter's own error for a naive time says how to give a bound a zone.
+    if getattr(operand, "tzinfo", None) is not None and (refusal := time_refusal(operand)):
+        raise ValueError(f"in {name}, {refusal}")
     return to_bytes(name, filter_text({"": operand})).removeprefix(b'{"":').removesuffix(b"}")
 
 
-def _list_text(values: Iterable[Any], form: Callable[[object], Any]) -> bytes:
-    def text_of(value: Any, form: Callable[[object], Any] = to_json_types) -> bytes:
-        return value.text if isinstance(value, JsonText) else encode_json(value, form)
+def _list_text(values: Iterable[Any], encode: Callable[[object], bytes]) -> bytes:
+    def text_of(value: Any, encode: Callable[[object], bytes] = encode_json) -> bytes:
+        return value.text if isinstance(value, JsonText) else encode(value)
 
     ordered = sorted(values, key=text_of) if isinstance(values, AbstractSet) else values
-    return joined([text_of(each, form) for each in ordered])
+    return joined([text_of(each, encode) for each in ordered])
+
+
+def _compared_text(value: object) -> bytes:
+    return encode_json(value, _compared_form)
 
 
 def _compared_form(value: object) -> Any:

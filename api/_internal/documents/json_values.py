@@ -1,4 +1,4 @@
-"""Encodes an application's objects as JSON, for the codec "json" and for patches."""
+"""Encodes an application's objects as JSON, as models and filters spell them. untyped_json.py adds refusals."""
 
 import json
 import math
@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ..application_warnings import warn_application
 from ..arguments import encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
 
 NAN = "NaN"
@@ -25,14 +24,7 @@ def to_json_types(value: object) -> Any:
     return msgspec.to_builtins(value, str_keys=True, enc_hook=dumped_model)
 
 
-def stored_form(value: object) -> Any:
-    """Like `to_json_types`, for a value that will be stored. An operand may well name what is stored already."""
-    if isinstance(value, Decimal) and value.is_nan():
-        warn_application(f'a Decimal is stored as the text "{value}", not as null: use None for a missing value')
-    return to_json_types(value)
-
-
-def encode_json(value: object, form: Callable[[object], Any] = stored_form) -> bytes:
+def encode_json(value: object, form: Callable[[object], Any] = to_json_types) -> bytes:
     """Encodes compact JSON. Raises TypeError for an object without a JSON form, and ValueError for such a float."""
     encoder = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
     try:
@@ -107,16 +99,22 @@ def missing_values_in(value: object) -> Iterator[MissingValue]:
     >>> list(missing_values_in({"parts": [{"mass": 1.5}, {"mass": float("nan")}]}))
     [MissingValue(field='parts.1.mass', name='NaN')]
     """
+    for field, each in places_in(value, lambda each: _name_if_missing(each) is not None):
+        yield MissingValue(field, str(_name_if_missing(each)))
+
+
+def places_in(value: object, is_wanted: Callable[[Any], bool]) -> Iterator[tuple[str, Any]]:
+    """The wanted parts of a value, each after its dotted path. The outermost come first."""
     # Each entry has the position of its container, because whole paths would take the square of the depth in memory.
     found: list[tuple[int, Any, Any]] = [(0, "", value)]
     searched: set[int] = set()
     for position, (_, _, each) in enumerate(found):  # it grows meanwhile
-        if (name := _name_if_missing(each)) is not None:
+        if is_wanted(each):
             steps, at = [], position
             while at:
                 at, step, _ = found[at]
                 steps.append(str(step))
-            yield MissingValue(".".join(reversed(steps)), name)
+            yield ".".join(reversed(steps)), each
         elif id(each) not in searched:
             searched.add(id(each))
             found += [(position, step, member) for step, member in _members(each)]

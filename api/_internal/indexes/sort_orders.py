@@ -20,7 +20,7 @@ GAP_CAUSES = (
 
 SCANS_AFTER_INDEX = "this query scans all records under its prefix once the index runs out"
 ABSENT_SORT_FIELD = "no matching record has the sort field"
-"""The starts of two warnings from nodes, by which clients recognize them."""
+"""The starts of two warnings, by which clients recognize them. Only nodes up to 0.11.0 send the second."""
 
 SIGNS = {"1": "", "asc": "", "ascending": "", "-1": "-", "desc": "-", "descending": "-"}
 

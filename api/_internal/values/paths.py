@@ -136,6 +136,13 @@ def why_other_notation(path: str) -> str:
     )
 
 
+def why_excluding(path: str) -> str:
+    """The error message for a path of a projection that is meant to leave a field out. Otherwise empty."""
+    if not path.startswith("-"):
+        return ""
+    return f"fields cannot exclude a field, as {path[:100]!a} would: list the ones you need, or read whole records"
+
+
 def values_at(value: Any, path: Path, *, with_elements: bool = True) -> Iterator[Any]:
     """What MongoDB compares for a path: the values at its end, or MISSING, and the elements of those that are arrays.
 

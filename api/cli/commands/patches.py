@@ -42,6 +42,7 @@ class EditFlags(NamedTuple):
         list[str] | None, option("--max PATH=JSON", "Store the value if it is greater than the current one.")
     ] = None
     set_ttl: Annotated[str | None, option("--set-ttl TIME", f"Replace the TTL, or remove it with `{NEVER}`.")] = None
+    literal_names: Annotated[bool, option("--literal-names", "Store names such as `$set` or `a.b` as fields.")] = False
 
     def arguments(self) -> dict[str, Any]:
         """The given options as keyword arguments for the client. Raises UsageError."""
@@ -53,6 +54,7 @@ class EditFlags(NamedTuple):
             "remove_where": operands_of("--remove-where", self.remove_where or ()),
             "minimum": operands_of("--min", self.minimum or ()),
             "maximum": operands_of("--max", self.maximum or ()),
+            "literal_names": self.literal_names,
         }
         arguments = {name: operands for name, operands in arguments.items() if operands}
         if self.set_ttl is not None:
@@ -204,7 +206,7 @@ def patch_first(
 def merge_of(fields: str | None, edits: EditFlags) -> bytes | None:
     """The JSON of the argument FIELDS. Raises UsageError if the patch is empty."""
     if fields is None:
-        if not any(edits):
+        if not any(edits._replace(literal_names=False)):
             raise UsageError("give the fields to change as a JSON object, or --add PATH=NUMBER, --append and the like")
         return None
     is_file = fields == "-" or fields[:1] == "@"

@@ -47,6 +47,7 @@ ValueType = Annotated[
 Leading = Annotated[
     str | None, option("--leading JSON", "The first fields of a compound index, as `-o json` shows them.")
 ]
+MissingOk = Annotated[bool, option("--missing-ok", "Accept an index that is not declared and has no entries.")]
 Limit = Annotated[int | None, option("--limit N", "Return at most N results.", min=1)]
 PageToken = Annotated[
     str | None, option("--page-token TOKEN", "Continue from a page that `--limit` ended. `''` is the first page.")
@@ -72,6 +73,7 @@ class IndexConditions(NamedTuple):
         list[str] | None, option("--any VALUE", "Match any of these values in the next field. Repeatable.")
     ] = None
     hash_tag: Annotated[str | None, option("--hash-tag TAG", "Match only keys with this tag, in one partition.")] = None
+    missing_ok: MissingOk = False
 
     def arguments(
         self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None, after: str | None
@@ -102,7 +104,11 @@ class IndexConditions(NamedTuple):
             selected["value"] = tuple(fields)
         if self.hash_tag is not None:
             selected["hash_tag"] = os.fsencode(self.hash_tag)
-        return {**selected, "where": conditions_of(self.where or [], self.typed_where or [])}
+        return {
+            **selected,
+            "missing_ok": self.missing_ok,
+            "where": conditions_of(self.where or [], self.typed_where or []),
+        }
 
 
 class ValueRange(NamedTuple):

@@ -45,6 +45,7 @@ def verbs() -> "dict[str, Verb]":
             remove_where=options.get("--remove-where"),
             minimum=options.get("--min"),
             maximum=options.get("--max"),
+            literal_names="--literal-names" in options,
             set_ttl=options["--set-ttl"][-1] if "--set-ttl" in options else None,
         )
         return Patch(key, merge, **with_edits({"upsert": "--upsert" in options, "ttl": ttl}, edits))
@@ -73,7 +74,7 @@ def verbs() -> "dict[str, Verb]":
         Verb(
             "patch KEY [FIELDS] [--add PATH=NUMBER] [--append PATH=JSON] [--add-missing PATH=JSON] "
             "[--remove PATH=JSON] [--remove-where PATH=FILTER] [--min PATH=JSON] [--max PATH=JSON] [--set-ttl TIME] "
-            "[--upsert] [--ttl TIME]",
+            "[--literal-names] [--upsert] [--ttl TIME]",
             Patch,
             make_patch,
             lambda key, _, version: patch_view(key, version),

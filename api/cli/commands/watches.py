@@ -9,7 +9,7 @@ from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import leading_values, query_value
 from ..options import ClientOptions, as_bytes
-from .queries import Leading, ValueType
+from .queries import Leading, MissingOk, ValueType
 from .records import PANEL, KeyPrefix
 
 app = Commands(PANEL)
@@ -33,6 +33,7 @@ def watch_records(
     ] = None,
     kind: ValueType = None,
     leading: Leading = None,
+    missing_ok: MissingOk = False,
     previous: Annotated[bool, option("--previous", "Also show the record before each change.")] = False,
     present: Annotated[bool, option("--present", "Begin with the records that exist.")] = False,
     limit: Annotated[int | None, option("--limit N", "Exit after N changes.", min=0)] = None,
@@ -74,6 +75,7 @@ def watch_records(
             NoDefault.NO_DEFAULT if key is None else as_bytes(key),
             prefix=None if prefix is None else as_bytes(prefix),
             index=entry,
+            missing_ok=missing_ok,
             token=token,
             with_previous=previous,
             with_present=present,

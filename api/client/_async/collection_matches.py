@@ -39,7 +39,7 @@ from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, Delete, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
-from .paging import MOVING_RECORDS, all_pages, in_order_of_values
+from .paging import all_pages, check_moving_records, in_order_of_values, moving_records_error
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -97,11 +97,11 @@ async def pages_of(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
         yield list(map(record_of, page))
 
 
-async def pages_with_warning(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
-    """Yields the pages of a query that replaces a walk. Warns if there are several, as a record may then be missed."""
+async def only_page(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
+    """Yields the pages of a query that replaces a walk. Fails if there are several, as a record could be missed."""
     async for page in pages_of(results):
         if results.next_page_token is not None:
-            warn_application(MOVING_RECORDS)
+            raise moving_records_error()
         yield page
 
 
@@ -244,7 +244,8 @@ async def selected_entries(
     if matches.next_page_token is not None and not index.is_one_value(query["value"]):
         request = request_of(query)
         request.count_only = request.walk = True
-        while (response := await _walked_page(client, request, timeout)) is not None:
+        while True:
+            response = await _walked_page(client, request, timeout)
             entries = response.walked
             for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
                 span = slice(start, start + RECORDS_PER_READ_MAX)
@@ -260,17 +261,15 @@ async def selected_entries(
 
 async def _walked_page(
     client: "AsyncClient", request: GetByIndexRequest, timeout: Duration | None
-) -> GetByIndexResponse | None:
-    """Returns a page of a walk, or None below feature level 4, where a user who may not read all keys is refused."""
+) -> GetByIndexResponse:
+    """Returns a page of a walk. Below feature level 4, nodes refuse the request or answer it with a count."""
     try:
         response: GetByIndexResponse = await sender_of(client).bulk_read(request, timeout)
     except (AccessDenied, Unsupported):
-        if request.page_token:
-            raise
-        response = GetByIndexResponse()
+        check_moving_records(sender_of(client))
+        raise
     if not response.HasField("walked"):
-        warn_application(MOVING_RECORDS)
-        return None
+        raise moving_records_error()
     return response
 
 

@@ -4,7 +4,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mappin
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Duration,
 )
@@ -14,6 +13,7 @@ from ...errors import (
     Incomplete,
     Reason,
     RingholdError,
+    error_for,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
@@ -32,11 +32,6 @@ from ..results import (
 )
 from . import timers
 from .sender import AsyncSender
-
-MOVING_RECORDS = (
-    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
-    "run `ringhold cluster upgrade`"
-)
 
 PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
 PAUSE_S_MAX = 1.0
@@ -81,14 +76,20 @@ async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration |
     """Yields the pages of a count in an index."""
     async for page in all_pages(sender, request, timeout):
         if page.next_page_token and not request.page_token:
-            warn_of_moving_records(sender)
+            check_moving_records(sender)
         yield page
 
 
-def warn_of_moving_records(sender: AsyncSender) -> None:
-    """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
+def check_moving_records(sender: AsyncSender) -> None:
+    """Refuses a count of several pages if the cluster's feature level is too low to make it exact."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
-        warn_application(MOVING_RECORDS)
+        raise moving_records_error()
+
+
+def moving_records_error() -> RingholdError:
+    problem = f"below feature level {WALKS_LEVEL}, this call could miss or repeat a record that moves in the index"
+    message = f"{problem} meanwhile: run `ringhold cluster upgrade`"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(WALKS_LEVEL)})
 
 
 async def value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:
@@ -120,7 +121,7 @@ async def delete_pages(sender: AsyncSender, request: Any, timeout_s: float) -> i
 
 
 async def names_with_entries(sender: AsyncSender) -> list[str]:
-    """Returns the names that `index_sizes` would return, without its warning about the numbers."""
+    """Returns the names that `index_sizes` would return."""
     pages = all_pages(sender, ListIndexesRequest(), None)
     return sorted({index.name async for page in pages for index in page.indexes})
 

@@ -13,7 +13,7 @@ from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
 from .._core.outside_calls import running
 from .._core.pages import Pages
-from ..operations import Filter, Get
+from ..operations import Filter
 from ..results import Match, Record
 from .paging import index_listing, next_page
 from .sender import AsyncSender
@@ -60,10 +60,6 @@ class AsyncSampler:
             scope = Scope(start=prefix_end(prefix[0]))
         return sample_of(records)
 
-    async def records_under(self, keys: Sequence[Text]) -> "RecordSample":
-        results = await self._sender.batch(list(map(Get, keys)), None, self._timeout_s)
-        return sample_of([each for each in results if isinstance(each, Record)])
-
     async def lacks(self, prefix: Text | None, path: Path) -> bool:
         """Returns whether one request proves that no record under `prefix` has the field."""
         request = wire.with_filter(wire.scan_request(prefix, None, None), {path_text(path): {"$exists": True}})
@@ -87,6 +83,12 @@ class AsyncSampler:
     async def entries(self, index: str) -> list[Match[None]] | None:
         request = wire.query_request(index, None, None, None, None)
         return await self._first_page(Pages(query=request, page_size=SAMPLE_KEYS, with_records=False))
+
+    async def has_entries(self, index: str) -> bool | None:
+        """Returns whether an index may have any entry, or None if the cluster has not answered."""
+        pages = Pages(query=wire.query_request(index, None, None, None, None), page_size=1, with_records=False)
+        page = await self._first_page(pages)
+        return None if page is None else bool(page) or pages.next_request() is not None
 
     async def indexes(self) -> dict[str, DeclaredIndex] | None:
         with suppress(RingholdError):

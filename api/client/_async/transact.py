@@ -1,7 +1,6 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
 import warnings
-from collections.abc import Awaitable, Callable
 from typing import Self
 
 from ..._internal.arguments import (
@@ -32,18 +31,12 @@ class AsyncTransaction:
         self._run = run
         self._parts = TransactRequest()
         self._operations: list[Operation] = []
-        self._check: Callable[[list[Operation], Duration | None], Awaitable[float]] | None = None
         self._was_committed = False
 
     def __del__(self) -> None:
         if self._operations and not self._was_committed:
             message = "a transaction from transact() was never executed: call its commit()"
             warnings.warn(message, RingholdWarning, stacklevel=2)
-
-    def _checked_by(self, check: Callable[[list[Operation], Duration | None], Awaitable[float]]) -> Self:
-        """Sets a `check` that receives the operations before a commit, may warn, and returns the seconds it took."""
-        self._check = check
-        return self
 
     def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the `then` operations to run."""
@@ -71,6 +64,4 @@ class AsyncTransaction:
         """
         self._was_committed = True
         call = self._core.transact(self._parts, request_id, anchor, timeout)
-        if self._check is not None:
-            call.spend(await self._check(self._operations, timeout))
         return await self._run(call)

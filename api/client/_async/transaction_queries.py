@@ -135,7 +135,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
             criteria, page = await (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
-        await self._selection.diagnostics.relay(page.warnings, request.order_by)
+        self._selection.diagnostics.relay(page.warnings)
         await self._selection.diagnostics.after_result(page.records or page.count)
         return criteria, page
 

@@ -42,9 +42,9 @@ from .collection_matches import (
     check_readings,
     count_tested,
     counted_in_one_scan,
+    only_page,
     open_filtered,
     pages_of,
-    pages_with_warning,
     walk_records,
 )
 from .queries import Query, first_result, source_of
@@ -408,7 +408,7 @@ class PlannedCalls:
         def count(chosen: PlannedSelection) -> int:
             def by_index() -> Iterator[list[Record]]:
                 results = self.query(selection, chosen.filter.sent)
-                return pages_of(results) if chosen.has_one_entry else pages_with_warning(results)
+                return pages_of(results) if chosen.has_one_entry else only_page(results)
 
             is_stale = self._options.get("consistency") == "stale"
             if self._options.get("allow_scan") and not (is_stale or chosen.may_use_index):

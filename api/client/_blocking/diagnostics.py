@@ -1,37 +1,47 @@
 # Written by `make client` from _async/diagnostics.py: change that module instead.
-"""Decides when the client looks for a likely mistake, and issues the warning.
+"""Decides when the client looks for a likely mistake. See docs/reference/query-language.md#warnings.
 
-The rules are in _core/call_rules.py and _core/sample_rules.py. See docs/reference/query-language.md#warnings.
-Most checks look at a *sample* of the stored records in the call's *scope*, such as its prefix. That costs requests, so
-they usually run only once per client for each *subject*, such as a field.
+A mistake that would lose data, or a name that can't be right, is refused. A filter that just finds nothing has its
+correct result, so the optional `diagnostics` only give a hint. The rules are in _core/call_rules.py and
+_core/sample_rules.py. Most checks look at a *sample* of the stored records in the call's *scope*, such as its prefix.
+That costs requests, so they usually run only once per client for each *subject*, such as a field.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
 from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import Duration, Text, to_bytes
+from ..._internal.arguments import Duration, Text, check_bool, to_bytes
 from ..._internal.indexes.index_definitions import SIGNED_RULES
 from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
 from ..._internal.values.paths import Path, names_of, path_text
+from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
-from .._core.declared_indexes import DeclaredIndex, definition_of, empty_build_text, is_understood
+from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, empty_build_text, is_understood
+from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, missing_index
 from .._core.wire import CheckedFilter, CheckedTuple
 from .._transport.channels import now_s
 from ..operations import Filter, Patch
-from ..results import Record
 from .sampler import SAMPLE_RECORDS, Sampler, Scope, sample_of
 from .sender import HasSender, Sender, sender_of
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
     from ..._internal.aggregates.results import Aggregate
+    from ...proto.ringhold.v1.indexes_pb2 import IndexDefinition as Definition
     from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
+    from .._core.pages import Pages
     from .._core.sample_rules import FieldUse
 
 SAMPLE_TIMEOUT_S = 2.0
 """Timeout for diagnostic requests. They also get at most a quarter of the call's timeout."""
+
+NEGATION_PROBLEM = "nothing was changed, because a negated condition would hold for records that are not meant"
+NEGATION_REMEDY = (
+    '(If the filter is right, also test the field with $exists, as in {"$or": [{"a": {"$exists": false}}, '
+    '{"a": {"$ne": 1}}]}.)'
+)
 
 
 class Diagnostics:
@@ -121,61 +131,17 @@ class Diagnostics:
         return negated
 
     def before_bulk_write(self, patch: Patch | None = None) -> None:
-        """Checks negated fields, always and until they have passed, because a misspelled one selects every record."""
-        negated = self._negated_fields(patch)
+        """Refuses a misspelled or mistyped field that is negated, because its condition would select every record."""
+        negated = [each for each in self._negated_fields(patch) if not each.is_tested]
         history = self.sender.check_history
         subject = (repr(self.scope), *(each.shape for each in negated))
         if negated and subject not in history.passed:
             timeout_s = self.sender.core.call_timeout_s(self._timeout)
             sampler = Sampler(sender=self.sender, timeout_s=timeout_s, is_required=True)
-            mistakes = self._field_mistakes(sampler, negated)
+            if mistakes := self._field_mistakes(sampler, negated):
+                raise InvalidRequest(Reason.FILTER_INVALID, f"{NEGATION_PROBLEM}: {mistakes[0]} {NEGATION_REMEDY}")
             if mistakes == []:
                 history.note_passed(subject)
-            self._warn(mistakes or ())
-        if patch is not None:
-            self._check_dotted_names(list(call_rules.dotted_names(call_rules.merged_names(patch))))
-
-    def before_patch_first(self, patch: Patch, order_by: Sequence[str]) -> None:
-        for field in order_by:
-            if advice := notation_advice(field):
-                path = call_rules.sort_field(field).path
-                if self._confirms_absence(path):
-                    self._warn([f"{ABSENT_SORT_FIELD} {path!r}: {advice}"])
-        if self.is_enabled:
-            self._check_fields(self._negated_fields(patch))
-        self._check_dotted_names(self._new_dotted_names(call_rules.merged_names(patch)))
-
-    def _check_dotted_names(self, dotted: Sequence[Path]) -> None:
-        """Warns of a dotted name that was meant as a path. That stores wrong data, so it is checked by default."""
-        if dotted and not self.has_model:
-            self._warn((self._sampler.records(self.scope, self._filter)).dotted_mistakes(dotted))
-
-    def before_patches(self, operations: Iterable[object]) -> float:
-        """Checks the patches among `operations`, and returns the seconds that its request took."""
-        keys: list[Text] = []
-        dotted: list[Path] = []
-        for patch in operations:
-            if isinstance(patch, Patch):
-                merge = call_rules.merged_names(patch)
-                call_rules.check_update_operators(merge)
-                if len(keys) < SAMPLE_RECORDS and (names := self._new_dotted_names(merge, patch.key)):
-                    keys.append(patch.key)
-                    dotted += names
-        if not keys:
-            return 0.0
-        started_at = now_s()
-        self._warn((self._sampler.records_under(keys)).dotted_mistakes(dict.fromkeys(dotted)))
-        return now_s() - started_at
-
-    def before_patch_of(self, record: Record, patch: Patch) -> None:
-        """Checks a patch against a record that a transaction has already read, so it sends no request."""
-        merge = call_rules.merged_names(patch)
-        call_rules.check_update_operators(merge)
-        if dotted := list(call_rules.dotted_names(merge)):
-            self._warn(sample_of([record]).dotted_mistakes(dotted))
-
-    def _new_dotted_names(self, merge: Mapping[Any, object], key: Text | None = None) -> list[Path]:
-        return [each for each in call_rules.dotted_names(merge) if self._is_new("dots", each, key)]
 
     def after_result(self, result: object) -> None:
         """Checks the filter: all of its fields after an empty result, and otherwise only the negated ones."""
@@ -222,27 +188,11 @@ class Diagnostics:
         fields = [field for each in indexes.values() if prefix.startswith(each.prefix) for field in each.fields]
         return any(each.removeprefix("-").startswith(f"{path}:number") for each in fields)
 
-    def relay(
-        self, warnings: Iterable[str], order_by: Sequence[str], warn: Callable[[str], None] | None = None
-    ) -> None:
-        """Issues a node's warnings. The node sees only the matches, which may all lack an optional sort field."""
+    def relay(self, warnings: Iterable[str], warn: Callable[[str], None] = warn_application) -> None:
+        """Issues a node's warnings of slow queries. An earlier node also warns of sort fields that are optional."""
         for message in map(self.sender.runnable, warnings):
-            if message.startswith(ABSENT_SORT_FIELD):
-                paths = (call_rules.sort_field(each).path for each in order_by)
-                path = next((each for each in paths if message.startswith(f"{ABSENT_SORT_FIELD} {each!r}")), None)
-                if path is None or not (notation_advice(path) or self._confirms_absence(path)):
-                    continue
-            if warn is None:
-                self._warn([message])
-            else:
+            if not message.startswith(ABSENT_SORT_FIELD):
                 warn(message)
-
-    def _confirms_absence(self, field: str) -> bool:
-        path = names_of(field)
-        use = self._filter_fields().get(path)
-        if self.has_model or not self.may_sample or (use is not None and use.is_optional):
-            return False
-        return self._is_new("absent field", path) and self._sampler.lacks(self.scope.prefix, path)
 
     def after_aggregate(self, named: "NamedAggregation", result: "Aggregate") -> None:
         self.after_result(result.total.count)
@@ -254,6 +204,18 @@ class Diagnostics:
             if self._is_new("text extreme", path):
                 self._warn((self._sampler.records(self.scope)).order_mistakes(path, [text], "for $min and $max"))
         self._check_names(fields_without_values(named, result))
+
+    def before_declaring(self, wanted: "Definition", given_fields: object) -> None:
+        """Refuses a new index on a field such as "points desc" or "team,points" that no record has."""
+        for field in () if isinstance(given_fields, CheckedTuple) else map(call_rules.sort_field, wanted.fields):
+            if field.has_substitutes or not (advice := notation_advice(field.path)):
+                continue
+            existing = self._sampler.indexes()
+            is_new = existing is not None and wanted.name not in existing  # applications declare at each start
+            if is_new and self._sampler.lacks(wanted.prefix, names_of(field.path)):
+                message = f"the index would read one field named {field.path!r}, which no record has: {advice}"
+                remedy = f"If that is its name, write {field.path}:default=null"
+                raise InvalidRequest(Reason.INDEX_DEFINITION_INVALID, f"{message} {remedy}")
 
     def after_declaring(self, index: DeclaredIndex, given_fields: object, *, is_new: bool) -> None:
         """Checks the fields of an index, unless they come from a model or follow the rules of a later release."""
@@ -269,13 +231,13 @@ class Diagnostics:
             self._warn([empty_build_text(index)])
         elif self.is_enabled and len(index.fields) > 1:  # it gets entries even if no record has its later fields
             self._check_names(paths)
-        for path in paths:
-            if (advice := notation_advice(path)) and self._confirms_absence(path):
-                self._warn([f"the index reads one field named {path!r}: {advice}"])
 
 
 class LookupDiagnostics(Diagnostics):
     """The checks of a call that names an index. To the cluster, an unknown name is an index without entries."""
+
+    pages: "Pages | None" = None
+    """The pages of a `find`, which learn from the nodes whether its index is declared."""
 
     def __init__(
         self, *, owner: HasSender, name: str, value: object, options: Mapping[str, Any], prefix: bytes
@@ -286,32 +248,67 @@ class LookupDiagnostics(Diagnostics):
         self._name = name
         self._value = value
         self._options = options
+        self._is_missing_ok = check_bool("missing_ok", options.get("missing_ok", False))
 
     def after_result(self, result: object) -> None:
-        if not self.is_enabled:
-            return
-        super().after_result(result)
-        if result or self.scope.hash_tag:  # the other checks need all leaders
-            return
-        from .._core.sample_rules import index_name_mistakes, index_value_mistakes, numeric_kinds
+        self.after_count(result, self.pages)
 
-        where = self._options.get("where") or {}
-        conditions = [name for name in where if not isinstance(where[name], CheckedTuple)]
+    def after_count(self, result: object, page: Any) -> None:
+        """Checks a result. `page` is None, or says whether the index `is_declared`."""
+        if not result:
+            self.check_names(is_declared=page is not None and page.is_declared)
+        if self.is_enabled:
+            super().after_result(result)
+            if not result and not self.scope.hash_tag:  # it needs all leaders
+                self._check_values()
+
+    def check_names(self, *, is_declared: bool = False) -> None:
+        """Raises InvalidRequest if the index, or one in `where`, is not declared and has no entries."""
+        if self._is_missing_ok:
+            return
+        accepted = self.sender.check_history.index_names
+        names = [*(() if is_declared else (self._name,)), *(self._options.get("where") or ())]
+        if not (names := [each for each in names if not accepted.has(each, now_s())]):
+            return
+        sampler = self._sampler
+        indexes = sampler.indexes()
+        declared = [name for name, each in (indexes or {}).items() if each.state is not DeclaredIndexState.DROPPING]
+        for name in names:
+            if name in declared:
+                accepted.add(name, now_s() + DECLARED_FOR_S)
+            elif indexes is None or (has_entries := sampler.has_entries(name)) is None:
+                accepted.add(name, now_s() + UNKNOWN_FOR_S)  # the call has an answer, and may not need all partitions
+            elif has_entries:
+                accepted.add(name, now_s() + (DECLARED_FOR_S if name in indexes else EXPLICIT_FOR_S))
+            else:
+                raise missing_index(name, declared, self._remedy(name))
+
+    def before_watch(self) -> None:
+        """A watch often begins before the first explicit entry, so only a misspelling of a declared name is refused."""
+        from .._core.sample_rules import is_misspelling
+
+        if self._is_missing_ok or self.sender.check_history.index_names.has(self._name, now_s()):
+            return
+        declared = self._sampler.indexes() or {}
+        if self._name not in declared and any(is_misspelling(self._name, each) for each in declared):
+            self.check_names()
+
+    def _remedy(self, name: str) -> str:
+        if self.has_model:
+            return "Call ensure_indexes() first"
+        option = worded(python="missing_ok=True", command="--missing-ok")
+        rule = "A lookup" if name == self._name else "A condition"
+        return f"{rule} names an index, not a field. For explicit entries that may not exist yet, pass {option}"
+
+    def _check_values(self) -> None:
+        from .._core.sample_rules import index_value_mistakes, numeric_kinds
+
         kinds = numeric_kinds(self._value, self._options.get("start"), self._options.get("end"))
         sampler = self._sampler
-        if not self._is_new("lookup", (self._name, kinds, *conditions)) or (indexes := sampler.indexes()) is None:
+        if not any(kinds) or not self._is_new("lookup", (self._name, kinds)):
             return
-        for name in conditions:
-            if name not in indexes and sampler.entries(name) == []:
-                problem = f"{name!r} in its conditions is not a declared index and has no entries"
-                advice = "A condition names an index, not a field: declare an index on the field"
-                self._warn([f"the query finds nothing, because {problem}. {advice}"])
-        entries = sampler.entries(self._name)
-        if entries:
+        if (indexes := sampler.indexes()) is not None and (entries := sampler.entries(self._name)):
             self._warn(index_value_mistakes(self._name, indexes.get(self._name), kinds, entries))
-        elif entries is not None and self._name not in indexes:
-            sample = sampler.records(Scope(self.scope.prefix))
-            self._warn(index_name_mistakes(self._name, self._value, indexes, sample))
 
 
 def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | None) -> Diagnostics:
@@ -321,6 +318,6 @@ def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | N
 
 def lookup_diagnostics(
     owner: HasSender, name: str, value: object, prefix: bytes = b"", /, **options: Any
-) -> Diagnostics:
+) -> LookupDiagnostics:
     """Returns the checks for an index lookup with these `options`. `prefix` is the key prefix of a view."""
     return LookupDiagnostics(owner=owner, name=name, value=value, options=options, prefix=prefix)

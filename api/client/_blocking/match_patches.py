@@ -182,7 +182,9 @@ def patch_matches(
 ) -> int:
     """Patches the stored records that match `filter`. Reports keys without `key_prefix`, the prefix of a view."""
     request = request_without_edits(filter, options, key_prefix)
-    edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+    edits: Any = {
+        name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl", "literal_names")
+    }
     patch = Patch(b"", merge, **edits)
     patch._fill_edits(request.edits)
     patches = MatchPatches(client=client, request=request, options=options, key_prefix=key_prefix)

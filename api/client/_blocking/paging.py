@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from ....ring.feature_levels import WALKS_LEVEL
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Duration,
 )
@@ -16,6 +15,7 @@ from ...errors import (
     Incomplete,
     Reason,
     RingholdError,
+    error_for,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
@@ -33,11 +33,6 @@ from ..results import (
     ValueCount,
 )
 from .sender import Sender
-
-MOVING_RECORDS = (
-    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
-    "run `ringhold cluster upgrade`"
-)
 
 PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
 PAUSE_S_MAX = 1.0
@@ -82,14 +77,20 @@ def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> I
     """Yields the pages of a count in an index."""
     for page in all_pages(sender, request, timeout):
         if page.next_page_token and not request.page_token:
-            warn_of_moving_records(sender)
+            check_moving_records(sender)
         yield page
 
 
-def warn_of_moving_records(sender: Sender) -> None:
-    """Warns that a count of several pages can miss or repeat records, if the cluster's feature level is too low."""
+def check_moving_records(sender: Sender) -> None:
+    """Refuses a count of several pages if the cluster's feature level is too low to make it exact."""
     if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
-        warn_application(MOVING_RECORDS)
+        raise moving_records_error()
+
+
+def moving_records_error() -> RingholdError:
+    problem = f"below feature level {WALKS_LEVEL}, this call could miss or repeat a record that moves in the index"
+    message = f"{problem} meanwhile: run `ringhold cluster upgrade`"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(WALKS_LEVEL)})
 
 
 def value_counts(pages: Iterator[Any]) -> list[ValueCount]:
@@ -121,7 +122,7 @@ def delete_pages(sender: Sender, request: Any, timeout_s: float) -> int:
 
 
 def names_with_entries(sender: Sender) -> list[str]:
-    """Returns the names that `index_sizes` would return, without its warning about the numbers."""
+    """Returns the names that `index_sizes` would return."""
     pages = all_pages(sender, ListIndexesRequest(), None)
     return sorted({index.name for page in pages for index in page.indexes})
 

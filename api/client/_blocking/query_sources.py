@@ -26,7 +26,7 @@ from .._core.wire import copy_message
 from ..operations import EDIT_NAMES, Patch
 from ..results import Match, QueryExplanation, Record
 from .diagnostics import Diagnostics
-from .paging import delete_pages, fetch_and_resize, warn_of_moving_records
+from .paging import check_moving_records, delete_pages, fetch_and_resize
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -94,7 +94,9 @@ class QuerySource(ABC):
         if matches is None:
             return None
         if warnings := pages.new_warnings():
-            self.diagnostics.relay(warnings, pages.request.order_by)
+            self.diagnostics.relay(warnings)
+        if matches and pages.request.order_by and not self.diagnostics.has_model:
+            pages.check_times(matches)
         self.diagnostics.after_page(pages.request, matches)
         return matches
 
@@ -149,7 +151,7 @@ class QuerySource(ABC):
                 self.diagnostics.after_result(count)
                 return count
             if not request.page_token:
-                warn_of_moving_records(self.diagnostics.sender)
+                check_moving_records(self.diagnostics.sender)
             request.page_token = page.next_page_token
 
     def restarted(self) -> "QuerySource":
@@ -246,15 +248,17 @@ class StoredSource(QuerySource):
     def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
         order_by = self.request.order_by
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options["skip_locked"])
-        edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+        edits = {
+            name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl", "literal_names")
+        }
         patch = Patch(b"", changes, **edits)
         patch._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         sender = sender_of(self._client)
         call = sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        self.diagnostics.before_patch_first(patch, order_by)
+        self.diagnostics.before_bulk_write(patch)
         record, warnings = sender.run(call)
-        self.diagnostics.relay(warnings, order_by, warn_after_write)
+        self.diagnostics.relay(warnings, warn_after_write)
         if record is None:
             self.diagnostics.after_result(record)
         if record is None or self._decoded is None:

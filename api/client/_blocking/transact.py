@@ -2,7 +2,6 @@
 """Transactions that are one request: comparisons and two branches. See docs/guide/transactions.md."""
 
 import warnings
-from collections.abc import Callable
 from typing import Self
 
 from ..._internal.arguments import (
@@ -33,18 +32,12 @@ class Transaction:
         self._run = run
         self._parts = TransactRequest()
         self._operations: list[Operation] = []
-        self._check: Callable[[list[Operation], Duration | None], float] | None = None
         self._was_committed = False
 
     def __del__(self) -> None:
         if self._operations and not self._was_committed:
             message = "a transaction from transact() was never executed: call its commit()"
             warnings.warn(message, RingholdWarning, stacklevel=2)
-
-    def _checked_by(self, check: Callable[[list[Operation], Duration | None], float]) -> Self:
-        """Sets a `check` that receives the operations before a commit, may warn, and returns the seconds it took."""
-        self._check = check
-        return self
 
     def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the `then` operations to run."""
@@ -72,6 +65,4 @@ class Transaction:
         """
         self._was_committed = True
         call = self._core.transact(self._parts, request_id, anchor, timeout)
-        if self._check is not None:
-            call.spend(self._check(self._operations, timeout))
         return self._run(call)

@@ -136,7 +136,7 @@ class TransactionQuery(Iterator[Item]):
             criteria, page = (
                 self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
             )
-        self._selection.diagnostics.relay(page.warnings, request.order_by)
+        self._selection.diagnostics.relay(page.warnings)
         self._selection.diagnostics.after_result(page.records or page.count)
         return criteria, page
 

@@ -38,11 +38,11 @@ from .._transport.channels import now_s
 from ..operations import (
     AnyKey,
     Delete,
-    EditOptions,
     Fields,
     Filter,
     Increment,
     Indexes,
+    MergeOptions,
     OrderBy,
     Set,
     check_edit_names,
@@ -248,7 +248,7 @@ class TransactionScope(Generic[Decoded, Key]):
         *,
         ttl: Duration | None = None,
         keep_ttl: bool = True,
-        **edits: Unpack[EditOptions],
+        **edits: Unpack[MergeOptions],
     ) -> None:
         """Reads the record and updates it on commit, following the `patch` rules of the client, view or collection.
 

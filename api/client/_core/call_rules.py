@@ -6,19 +6,13 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import NoDefault, Text, check_bool, to_bytes
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.keys import WILDCARD_ENDS
-from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
 
-DEPTH_MAX = 8
-"""How deep a patch is examined. It may even contain itself."""
-
 _AS_BYTES = "If you mean it literally, pass it as bytes"
-_UPDATE_OPERATORS = ("$set", "$unset", "$inc", "$push", "$pull", "$addToSet", "$setOnInsert", "$rename", "$mul")
 
 
 def values_in(selections: Sequence[object]) -> Iterator[object]:
@@ -45,19 +39,6 @@ def merged_names(patch: Patch) -> Mapping[Any, object]:
 
 def is_number(value: object) -> bool:
     return type(value) in (int, float, Decimal)
-
-
-def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
-    """The paths of the names with a dot in a merge patch.
-
-    >>> list(dotted_names({"a.b": 1, "c": {"d.e": 2, "f": 3}}))
-    [('a.b',), ('c', 'd.e')]
-    """
-    for name, member in merge.items():
-        if isinstance(name, str) and "." in name:
-            yield (*parents, name)
-        elif isinstance(member, dict) and len(parents) < DEPTH_MAX:
-            yield from dotted_names(member, (*parents, str(name)))
 
 
 def view_prefix(prefix: Text, require_separator: bool) -> bytes:
@@ -103,18 +84,6 @@ def check_watched_key(key: object) -> None:
             f"this would watch the single key {key!r}: for many keys, pass prefix={key.rstrip('*%')!r}. {_AS_BYTES}"
         )
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-
-
-def check_update_operators(merge: Mapping[Any, object]) -> None:
-    """Warns of MongoDB's update operators in a merge patch. Deeper in the patch, such a name may be data."""
-    names = [name for name in _UPDATE_OPERATORS if isinstance(merge.get(name), dict)]
-    names += ["$inc" for each in merge.values() if isinstance(each, dict) and is_number(each.get("$inc"))]
-    if names:
-        remedy = worded(
-            python="pass the new fields themselves, None to remove one, or add=, append= and remove=",
-            command="give the new fields themselves, null to remove one, or use --add, --append and --remove",
-        )
-        warn_application(f"the patch stores {names[0]!r} as a field, because a merge patch has no operators: {remedy}")
 
 
 def check_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:

@@ -3,6 +3,8 @@
 from collections import defaultdict
 from collections.abc import Hashable
 
+from .index_names import AcceptedNames
+
 SUBJECTS_MAX = 256
 """The limit for each check. Field names can be data, and an application must not pay a request for each."""
 
@@ -17,6 +19,7 @@ class CheckHistory:
         self._scopes: defaultdict[str, dict[Hashable, set[Hashable]]] = defaultdict(dict)
         self.passed: set[Hashable] = set()
         """The subjects whose check before a bulk write has passed. Such a check is never skipped for a limit."""
+        self.index_names = AcceptedNames()
 
     def claim(self, check: str, subject: Hashable, scope: Hashable) -> bool:
         """Returns whether the caller is the first to ask, and is within the limits."""

@@ -142,6 +142,7 @@ class Pages:
         self.behind_ms: int | None = 0
         self.examined = 0
         self.is_compound = False
+        self.is_declared = False
         self._fetched = 0  # the items that `accept` has returned
 
     def __str__(self) -> str:
@@ -206,7 +207,8 @@ class Pages:
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
         self.examined += page.examined
-        self.is_compound = isinstance(page, kv_pb2.GetByIndexResponse) and page.is_compound
+        if isinstance(page, kv_pb2.GetByIndexResponse):
+            self.is_compound, self.is_declared = page.is_compound, page.is_declared
         if page.stale:
             self.stale = True
             behind_ms = wire.behind_ms_of(page)

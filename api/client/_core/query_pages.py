@@ -10,12 +10,13 @@ from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, to_bytes
 from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.sort_orders import order_fields
+from ..._internal.indexes.text_times import check_order_of_times
 from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
-from ..results import QueryExplanation
+from ..results import Match, QueryExplanation
 from . import wire
 from .call_rules import check_prefix
 from .earlier_nodes import remove_dialects
@@ -57,6 +58,7 @@ class QueryPages(Pages):
     _is_start_exact = True
     _first_limit = 0  # the size of the first request, if `begin_with` has set one
     _is_first_response = True
+    _last_match: Sequence[Match[Any]] = ()
     is_one_read = True
     """Whether each partition was read at a single moment, so that no record can have moved behind the position."""
 
@@ -82,6 +84,17 @@ class QueryPages(Pages):
         new = [message for message, was_issued in self._warnings.items() if not was_issued]
         self._warnings.update(dict.fromkeys(new, True))
         return [] if self.request.explain else new
+
+    def check_times(self, matches: Sequence[Match[Any]]) -> None:
+        """Raises InvalidRequest if times are out of order as text, within a page or after the last one."""
+        neighbors = [*self._last_match, *matches]
+        self._last_match = matches[-1:]
+        check_order_of_times(
+            self.request.order_by,
+            [each.index_value for each in neighbors],
+            lambda number: neighbors[number].record.value,
+            is_projected=bool(self.request.fields),
+        )
 
     @property
     def limit(self) -> int | None:

@@ -6,7 +6,7 @@ A field may simply be rare, so its absence is never enough: the sample must also
 import json
 import re
 import shlex
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -50,7 +50,9 @@ class FieldUse:
     operands: list[Operand | None] = field(default_factory=list)
     """None stands for a test that is not a comparison."""
     is_optional: bool = False
-    """Whether the filter tests the field with `$exists`, so that the application expects records without it."""
+    """Whether the application expects records without the field, because it tests or writes the field."""
+    is_tested: bool = False
+    """Whether the filter tests the field with `$exists`."""
     is_negated: bool = False
     """Whether records without the field meet a condition on it, so that a misspelling selects too many."""
 
@@ -76,7 +78,8 @@ def field_uses(filter: Filter) -> dict[Path, FieldUse]:
             case Not():
                 waiting.append((condition.part, not is_inverted))
             case Exists():
-                uses.setdefault(condition.path, FieldUse(condition.path)).is_optional = True
+                use = uses.setdefault(condition.path, FieldUse(condition.path))
+                use.is_optional = use.is_tested = True
             case _:
                 use = uses.setdefault(condition.path, FieldUse(condition.path))
                 operands = _operands(condition)
@@ -179,19 +182,6 @@ class RecordSample:
                 f"write {path}:number, or {path}:caseless for the order of strings"
             )
 
-    def dotted_mistakes(self, paths: Iterable[Path]) -> Iterator[str]:
-        """Finds a name such as "a.b" in a merge patch, where the records have an object or a list under "a"."""
-        for *parents, name in paths:
-            first = name.partition(".")[0]
-            kinds = set(map(type, self._values((*parents, first))))
-            if kinds & {dict, list} and not self.has((*parents, name)):
-                if dict in kinds:
-                    remedy = f"To change a nested field, write {nested_patch(name.split('.'))}"
-                else:  # a nested patch would replace the list by an object
-                    rewrite = worded(python="use update()", command="give the whole list")
-                    remedy = f"To change an element of a list, {rewrite}"
-                yield f"the patch treats {name!r} as a literal name, and does not change {first!r}. {remedy}"
-
     def sign_mistakes(self, index: str, paths: Iterable[str]) -> Iterator[str]:
         """Finds an index from before feature level 5 that reads a field named "-x", where the records have "x"."""
         for path in paths:
@@ -235,15 +225,6 @@ def foreign_name_advice(name: str) -> str | None:
 def dots_mistake(path: str, meant: str) -> str:
     advice = f"write {meant}, or {json.dumps(meant, ensure_ascii=False)} in JSON"
     return f"no sampled record has the field {path!r}: a dot within a name needs a backslash, so {advice}"
-
-
-def nested_patch(names: Sequence[str]) -> str:
-    """The merge patch for a path, in a form that is both JSON and Python.
-
-    >>> nested_patch(["a", "b", "c"])
-    '{"a": {"b": {"c": …}}}'
-    """
-    return "".join(f"{{{json.dumps(name, ensure_ascii=False)}: " for name in names) + "…" + "}" * len(names)
 
 
 def has_all_records(index: DeclaredIndex, prefix: bytes) -> bool:
@@ -363,19 +344,3 @@ def index_value_mistakes(
         if wanted and stored and wanted != stored and not converts:
             content = "numbers" if stored == "number" else "numeric strings"
             yield f"nothing is found in index {name!r} by a {wanted}, because it contains {content}"
-
-
-def index_name_mistakes(
-    name: str, value: object, declared: Mapping[str, DeclaredIndex], sample: RecordSample
-) -> Iterator[str]:
-    """Examines a name that is not declared and has no entries. It may well be an explicit index that is still empty."""
-    problem = f"nothing is found in index {name!r}, which is not declared and has no entries"
-    for index in declared.values():
-        first_field = index.fields[0].partition(":")[0].removeprefix("-")
-        is_swapped = value == index.name
-        if is_swapped or name == first_field or is_misspelling(name.replace(".", "_"), index.name.replace(".", "_")):
-            yield f"{problem}: try {index.name!r}"
-            return
-    path = name.removeprefix("by_")
-    if all(path in each for each in sample.documents) and any(each[path] == value for each in sample.documents):
-        yield f"{problem}, but records have that value in a field: call create_index() with fields=[{path!r}]"

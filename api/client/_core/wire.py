@@ -7,7 +7,6 @@ from typing import Any, Self, TypeAlias, TypeVar
 from google.protobuf.message import Message
 
 from ....ring.hashing import PARTITIONS_MAX
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import (
     Text,
     check_anchor,
@@ -31,6 +30,7 @@ from ..._internal.indexes.index_values import (
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.keys import key_after
+from ..._internal.values.paths import why_excluding
 from ..._internal.wire.changes import (
     check_added_nodes,
     check_change,
@@ -250,15 +250,26 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
     if paths is not None:
         if isinstance(paths, str | bytes) or not isinstance(paths, Iterable):
             raise wrong_type("fields", 'a list like ["name", "address.city"]', paths)
-        if isinstance(paths, Mapping) and any(each == 0 and name != "_id" for name, each in paths.items()):
-            warn_application(
-                "fields cannot exclude a field, so those marked with 0 are returned: list the ones you need"
-            )
+        if isinstance(paths, Mapping):
+            paths = included_fields(paths)
         query.fields.extend([check_str("a path in fields", path) for path in paths])
+        for path in query.fields:
+            if problem := why_excluding(path):
+                raise InvalidRequest(Reason.QUERY_INVALID, problem)
         if not query.fields:
             raise InvalidRequest(Reason.QUERY_INVALID, "fields is empty: with_records=False returns only the keys")
         require_select(query)
     return query
+
+
+def included_fields(projection: Mapping[str, object]) -> list[str]:
+    """Reads MongoDB's {"name": 1, "_id": 0}. It can leave out only `_id`, which is never returned unasked."""
+    for path, choice in projection.items():
+        if choice != 1 and not (choice == 0 and path == "_id" and len(projection) > 1):
+            problem = "cannot exclude a field" if choice == 0 else f"cannot compute a field from {choice!r:.40}"
+            message = f'fields {problem}, as for {path!r:.100}: list the ones you need, as in ["name", "address.city"]'
+            raise InvalidRequest(Reason.QUERY_INVALID, message)
+    return [path for path, choice in projection.items() if choice]
 
 
 class CheckedFilter(str):

@@ -49,9 +49,9 @@ from ...statemachine.operations import (
 from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
 from ...transactions.plans import group_of_key
 from ...transactions.submitter import Submitter
+from ..patch_names import check_accepted_before, names_refusal
 from .first_notes import ROUNDS_MAX, Note, Notes, RecordChoice, has_lost
 from .key_pages import KeyPages
-from .patch_matches import refuse_filter_notation
 
 KEPT_BYTES_MAX = 4 * MIB
 """The cache size for recently patched records. Without an entry, a call may try an outdated version in vain."""
@@ -243,6 +243,10 @@ class FirstPatches:
     ) -> PatchFirstResponse:
         """Serve one call. Raises the errors of a query and of a patch."""
         call = await self._checked(request, topology, deadline, user)
+        if (refusal := await names_refusal([request.edits])) is not None:
+            given = Command(request.request_id, request.anchor, owner=call.owner)
+            home = group_of_key(call.home_key, topology.partitions)
+            await check_accepted_before(refusal, self._router, home, given, deadline)
         if self._router.proposals.is_any_disk_full:
             await self._check_disks(call)
         identity = await self._identity(call)
@@ -270,7 +274,6 @@ class FirstPatches:
         fit_to_level(request.edits, topology.feature_level)
         wanted = parse_filter(criteria.filter)
         operand = requested_edits(request.edits, limits, filter_text=wanted.text)
-        await refuse_filter_notation(request.edits.merge)
         return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user, [])
 
     async def _check_disks(self, call: FirstCall) -> None:

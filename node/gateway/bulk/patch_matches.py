@@ -14,7 +14,6 @@ import msgspec
 from xxhash import xxh3_128_digest
 
 from ....api._internal.documents.edits import fit_to_level
-from ....api._internal.documents.json_texts import members_of
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.wire import page_token
 from ....api._internal.wire.commands import REQUEST_ID_BYTES
@@ -31,28 +30,14 @@ from ...query.execution.scatter_gather import ScatterGather
 from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
 from ...router.outcomes import applied_outcome, read_outcome
-from ...runtime.slices import with_pauses
 from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
 from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
 from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
+from ..patch_names import names_refusal
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
-
-MONGODB_UPDATES = {
-    "$set": "give the fields themselves",
-    "$unset": "give the fields with null",
-    "$inc": "use the edit add",
-    "$push": "use the edit append",
-    "$addToSet": "use the edit add_missing",
-    "$pull": "use the edit remove or remove_where",
-    "$pullAll": "use the edit remove",
-    "$min": "use the edit minimum",
-    "$max": "use the edit maximum",
-    **dict.fromkeys(("$mul", "$pop", "$rename", "$bit", "$currentDate", "$setOnInsert"), "a patch has no such edit"),
-}
-"""MongoDB's operators of an update, with what a patch has for each."""
 
 
 class PageClaim(msgspec.Struct, array_like=True, frozen=True):
@@ -68,20 +53,6 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
     pending: PendingKeys
     following: WalkPosition | None
     turn: PageClaim | None
-
-
-async def refuse_filter_notation(merge: bytes) -> None:
-    """Refuse MongoDB's notation, which would store `$set` or `a.b` as a field. Null may remove such a field."""
-    members = await with_pauses(members_of(merge)) if merge else {}
-    for name, remedy in MONGODB_UPDATES.items():
-        if name in members and bytes(members[name]) != b"null":
-            message = f"a patch is a JSON Merge Patch, and would store {name} as a field of each record: {remedy}"
-            raise InvalidRequest(Reason.PATCH_INVALID, message)
-    for name in [name for name in members if "." in name]:
-        if bytes(members[name]) != b"null":
-            problem = f"would store {name[:40]!a} as one name in each record"
-            message = f'a patch is a JSON Merge Patch, and {problem}: for a nested field, write {{"a": {{"b": 1}}}}'
-            raise InvalidRequest(Reason.PATCH_INVALID, message)
 
 
 class MatchPatches:
@@ -103,7 +74,9 @@ class MatchPatches:
             fit_to_level(request.edits, VALUES_LEVEL - 1)
             recheck, checksum = self._identified(request, topology, user)
         check_enabled(encode_operation(recheck.kind, b"any", recheck.operand), topology.feature_level)
-        await refuse_filter_notation(request.edits.merge)
+        # The first page changes nothing, and a run that any gateway has accepted must be able to end.
+        if not request.page_token and (refusal := await names_refusal([request.edits])):
+            raise refusal
         response = queries_pb2.PatchMatchesResponse()
         position = turn = None
         if request.page_token:

@@ -16,6 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ....api._internal.filters.parsing import Filter
+from ....api._internal.indexes.text_times import may_have_time
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
 from ....api._internal.wire.positions import QueryCursor
@@ -59,7 +60,7 @@ from ..planning.sort_planning import PlannedSort
 from .query_pages import check_query_lists, sort_options
 from .responses import fill_messages
 from .scatter_gather import ScatterGather
-from .sort_warnings import field_warnings
+from .sort_fields import SortFieldCheck, check_times
 
 FIRST_PAGE_MATCHES = 16
 PAGE_MATCHES_MAX = 1_000
@@ -193,7 +194,10 @@ class SourceReader:
 class GuardedQueries:
     """Serves the requests of `Queries/Query` that have `with_read_token`, at one gateway."""
 
-    def __init__(self, *, scatter_gather: ScatterGather, planner: Planner, turns: TransactionTurns) -> None:
+    def __init__(
+        self, *, scatter_gather: ScatterGather, planner: Planner, turns: TransactionTurns, sort_fields: SortFieldCheck
+    ) -> None:
+        self._sort_fields = sort_fields
         self._scatter_gather = scatter_gather
         self._planner = planner
         self._turns = turns
@@ -247,7 +251,8 @@ class GuardedQueries:
             message = f"a query of a transaction returns at most {bytes_max:,} bytes: give a limit, or count"
             raise InvalidRequest(Reason.ANSWER_TOO_LARGE, message, {"limit": str(bytes_max)})
         if planned.sort is not None and not request.sort_fields:
-            response.warnings.extend(await with_pauses(order_warnings(planned.sort, [*matches, *examination.matches])))
+            seen = await with_pauses(with_absent_fields(planned.sort, [*matches, *examination.matches]))
+            await self._sort_fields.check(request, planned.sort, [seen], asked.topology, asked.deadline)
         await fill_messages(partial(add_records, response), matches, planned.plan)
         return response
 
@@ -331,15 +336,21 @@ def results_of(
     if request.count_only:
         return matches
     if asked.order.fields and (len(matches) > len(stored) or not is_in_order):
-        matches = yield from in_order(matches, asked.order, planned)
+        ordered = yield from in_order(matches, asked.order, planned)
+        matches = [(pair.partition(END)[2], row) for pair, row in ordered]
     elif not asked.order.fields and not planned.plan.spec.source.index:
         matches.sort()
     matches = matches[: request.limit or None]
+    if asked.order.fields and not request.sort_fields and len(matches) > 1 and (yield from have_times(matches)):
+        check_times(request, (yield from in_order(matches, asked.order, planned)))
     return (yield from projected(matches, request.fields)) if request.fields else matches
 
 
 def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[list[Match]]:
-    """Sorts as a leader does, and reads the fields as the indexes of the plan do, so the order is the same (P19)."""
+    """Sorts as a leader does, and reads the fields as the indexes of the plan do, so the order is the same (P19).
+
+    The results have their pairs in place of their keys.
+    """
     if planned.sort is not None:
         sorting = planned.sort.sorting
     elif planned.access is not None:
@@ -363,7 +374,15 @@ def in_order(matches: list[Match], order: Order, planned: QueryPlan) -> Sliced[l
     ordered = found.matches
     if planned.sort is None and planned.plan.spec.source.descending != order.descending:
         ordered = yield from with_reversed_ties(ordered)
-    return [(pair.partition(END)[2], row) for pair, row in ordered]
+    return list(ordered)
+
+
+def have_times(matches: Sequence[Match]) -> Sliced[bool]:
+    for _, row in matches:
+        if may_have_time(row):
+            return True
+        yield len(row)
+    return False
 
 
 def with_reversed_ties(matches: Sequence[Match]) -> Sliced[list[Match]]:
@@ -376,14 +395,14 @@ def with_reversed_ties(matches: Sequence[Match]) -> Sliced[list[Match]]:
     return ordered
 
 
-def order_warnings(sort: PlannedSort, matches: Sequence[Match]) -> Sliced[list[str]]:
+def with_absent_fields(sort: PlannedSort, matches: Sequence[Match]) -> Sliced[NodeMatches]:
     absent = AbsentFields(sort.sorting.fields)
     for _, row in matches:
         if not absent.bits:
             break
         yield len(row)
         yield from absent.look_in(value_in_row(row))
-    return field_warnings(sort, [NodeMatches(matches, has_more=False, absent_sort_fields=absent.bits)])
+    return NodeMatches(matches, has_more=False, absent_sort_fields=absent.bits)
 
 
 def add_records(response: queries_pb2.QueryResponse, matches: Sequence[Match]) -> None:

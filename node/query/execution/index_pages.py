@@ -70,7 +70,7 @@ async def index_page(
     Raises InvalidRequest, and as `Pipeline`.
     """
     # Select.
-    response = kv_pb2.GetByIndexResponse()
+    response = kv_pb2.GetByIndexResponse(is_declared=plan.definition is not None)
     selection = _selection_of(request, plan, topology, user)
     plan = selection.plan
     if selection.claim_names and request.stored_format:

@@ -72,6 +72,7 @@ from .pipeline_types import (
     plan_checksum,
 )
 from .responses import describe, explain_choice, explain_sort, fill_messages, fill_stored
+from .sort_fields import SortFieldCheck, check_times
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
 
@@ -115,8 +116,9 @@ class QueryCall(msgspec.Struct, frozen=True):
 
 
 class QueryService:
-    def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
+    def __init__(self, *, pipeline: Pipeline, planner: Planner, sort_fields: SortFieldCheck) -> None:
         self._pipeline = pipeline
+        self._sort_fields = sort_fields
         self._planner = planner
         self._sort_numbers = count()
 
@@ -250,8 +252,7 @@ class QueryService:
         # Set even if the page took only one read, because the number of reads would reveal hidden keys.
         found.is_inexact = selection.hides_keys and can_move(plan.spec)
         describe(response, found, plan, call.context.topology, call.checksum)
-        if sort is not None:
-            response.warnings.extend(warnings_of(call.request, sort, found.sorted_parts))
+        await self._check_order(call, sort, found, response)
         if cursor.skip:
             response.skipped = cursor.skip - left_to_skip
         end_edge = edge_after(found.page, descending=spec.source.descending)
@@ -276,6 +277,18 @@ class QueryService:
         else:
             await fill_messages(partial(_add_records, response), matches, plan)
         return found
+
+    async def _check_order(
+        self, call: QueryCall, sort: PlannedSort | None, found: QueryResult, response: queries_pb2.QueryResponse
+    ) -> None:
+        """Refuse an order that can't be meant, and warn of a slow one."""
+        request, context = call.request, call.context
+        if not request.stored_format:  # the Python client also merges pages itself, so it checks them all
+            check_times(request, found.page.matches)
+        if sort is not None:
+            response.warnings.extend(warnings_of(sort, found.sorted_parts))
+            if not request.page_token:
+                await self._sort_fields.check(request, sort, found.sorted_parts, context.topology, context.deadline)
 
     async def _read_after_offset(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> Skipped:
         context, scatter_gather = call.context, self._pipeline.scatter_gather

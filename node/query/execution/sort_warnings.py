@@ -1,16 +1,13 @@
-"""Warns about a sort that succeeds, but scans, will fail with more records, or probably has a misspelled field."""
+"""Warns about a sort that succeeds, but scans, or will fail with more records."""
 
 from collections.abc import Sequence
-from functools import reduce
-from operator import and_
 
-from ....api._internal.indexes.sort_orders import ABSENT_SORT_FIELD, GAP_CAUSES, SCANS_AFTER_INDEX, notation_advice
+from ....api._internal.indexes.sort_orders import GAP_CAUSES, SCANS_AFTER_INDEX
 from ....api._internal.wire.merge import NodeMatches
-from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ...statemachine.query_spec import Sorting
 from ..leader.sorting import share_of_limits
 from ..planning.index_advice import range_advice
-from ..planning.sort_planning import AS_WRITTEN, PlannedSort
+from ..planning.sort_planning import PlannedSort
 
 WARNING_SHARE = 1 / 4
 """The fraction of either sort limit from which a query warns. It leaves time to create the index."""
@@ -26,10 +23,8 @@ def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
     return sum([each.examined if sorting.index is None else each.sort_ties for each in answers])
 
 
-def warnings_of(request: QueryRequest, sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
-    """The warnings for a sorted page. Only the first page checks field names, and a model has checked its own."""
-    of_fields = [] if request.page_token else field_warnings(sort, answers, has_model=bool(request.sort_fields))
-    return _limit_warnings(sort, answers) + _scan_warnings(sort, answers) + of_fields
+def warnings_of(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+    return _limit_warnings(sort, answers) + _scan_warnings(sort, answers)
 
 
 def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
@@ -52,21 +47,3 @@ def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[s
         f"{sorting.examined_max:,} records, or fewer large ones: {sort.refusal.message}"
     )
     return [message]
-
-
-def field_warnings(sort: PlannedSort, answers: Sequence[NodeMatches], *, has_model: bool = False) -> list[str]:
-    """Warn of sort fields that no record has. A field of an index is known to be spelled correctly."""
-    if not any(each.matches for each in answers):
-        return []
-    indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields
-    absent = reduce(and_, [each.absent_sort_fields for each in answers])
-    warnings = []
-    for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False)):
-        if not absent & (1 << place) or index != AS_WRITTEN or place < indexed:
-            continue
-        is_descending = sort.sorting.descending != (place in sort.sorting.inverted)
-        advice = notation_advice(f"-{field.path}" if is_descending else field.path)
-        if advice or not has_model:  # a model has checked the spelling, but any key of a dict is valid
-            problem = f"{ABSENT_SORT_FIELD} {field.path!r}, so it does not affect the order"
-            warnings.append(f"{problem}: {advice or 'check its spelling'}")
-    return warnings

@@ -28,6 +28,7 @@ from ....api._internal.indexes.index_values import (
 )
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.keys import prefix_end
+from ....api._internal.values.paths import why_excluding
 from ....api.errors import InvalidRequest, Reason, format_key
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -64,6 +65,8 @@ def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
 def check_paths(paths: Sequence[str]) -> None:
     """Check the paths of the fields that a query returns."""
     for path in paths:
+        if problem := why_excluding(path):
+            raise invalid(problem)
         try:
             parse_path(path)
         except InvalidRequest as error:

@@ -12,6 +12,8 @@ from ...tls.subject import Subject
 PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "via"})
 """Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""
 
+RELEASES_UP_TO_0_11 = frozenset(f"0.{minor}.0" for minor in range(4, 12))
+
 
 class Caller(msgspec.Struct):
     """The client of one request or connection. Fields that are costly and rarely needed are functions."""
@@ -58,6 +60,13 @@ class Caller(msgspec.Struct):
     def is_stock_client(self) -> bool:
         """Whether this is a gRPC client other than Ringhold's own, which may not try another node after a refusal."""
         return self.is_grpc and not self.release and not self.is_earlier_client
+
+    @property
+    def is_python_up_to_0_11(self) -> bool:
+        """Whether this is Ringhold's own client of 0.4.0 to 0.11.0. Other languages name the release of their files."""
+        headers = dict(self.headers)
+        is_python = str(headers.get("user-agent", "grpc-python")).startswith("grpc-python")
+        return is_python and headers.get(CLIENT_RELEASE_KEY) in RELEASES_UP_TO_0_11
 
     @property
     def is_earlier_client(self) -> bool:

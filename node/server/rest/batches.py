@@ -27,7 +27,6 @@ from .records import (
     TransactionParameters,
     Version,
     anchor_missing,
-    merge_warnings,
     mutation_json,
 )
 from .values import Model, decode_json, only_one, raw_bytes
@@ -65,8 +64,6 @@ def result_json(executed: tuple[kv_pb2.Operation, kv_pb2.OperationResult]) -> Re
         answer = ResultJson(key=json_bytes(key), record=keyed_record_json(key, response))
     else:
         answer = mutation_json(key, response)
-    if operation.HasField("patch"):
-        answer.warnings = merge_warnings(operation.patch.merge or operation.patch.edits.merge)
     if response.header.log_time_ms:
         answer.anchor = response.header.log_time_ms
     return answer

@@ -13,7 +13,7 @@ from .batches import json_body
 from .call import RestCall, Route
 from .criteria import ChangesWithCriteria, criteria_of_body
 from .parameters import ANCHOR, Parameters
-from .records import TransactionParameters, edits_of, merge_warnings
+from .records import TransactionParameters, edits_of
 
 
 class PatchMatchesJson(ChangesWithCriteria, kw_only=True):
@@ -37,7 +37,6 @@ class PatchedPageJson(models.AnswerModel, kw_only=True):
     count: int
     refused: list[RefusedJson]
     next_page_token: str | UnsetType = UNSET
-    warnings: list[str] | UnsetType = UNSET
 
 
 async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
@@ -60,7 +59,6 @@ async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
             for each in page.left
         ],
         next_page_token=token_text(page.next_page_token) or UNSET,
-        warnings=merge_warnings(request.edits.merge),
     )
 
 
@@ -72,7 +70,7 @@ class PatchFirstJson(ChangesWithCriteria, kw_only=True):
 
 
 class PatchedFirstJson(models.AnswerModel, kw_only=True):
-    """The record after the patch, or null if none matches. `warnings` concern the query or the patch."""
+    """The record after the patch, or null if none matches. `warnings` say that the query is slow."""
 
     record: models.RecordJson | None
     warnings: list[str] | UnsetType = UNSET
@@ -98,8 +96,7 @@ async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFi
     response = await call.run(request)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))
     record = models.record_json(response.record) if response.HasField("record") else None
-    warnings = [*response.warnings, *(merge_warnings(request.edits.merge) or ())]
-    return PatchedFirstJson(record=record, warnings=warnings or UNSET)
+    return PatchedFirstJson(record=record, warnings=response.warnings[:] or UNSET)
 
 
 ROUTES: Final = (

@@ -66,7 +66,7 @@ class PlanJson(ExplanationJson, kw_only=True):
 class QueryPageJson(models.ReadModel, kw_only=True):
     """A page of records, and the number of records examined for it. Either token continues the query.
 
-    `warnings` say that the sort is approaching its limit, or that no record has one of its fields.
+    `warnings` say that the sort scans, or is approaching its limit.
     """
 
     records: list[models.RecordJson]

@@ -1,8 +1,6 @@
 """The routes for one record. Each operation has its parameters, its handler, and its JSON in a batch or transaction."""
 
-import json
 from collections.abc import Iterator
-from contextlib import suppress
 from datetime import timedelta
 from itertools import chain, islice
 from math import ceil, inf
@@ -39,10 +37,6 @@ from .values import (
     typed_value,
     unescape,
 )
-
-WARNED_MERGE_BYTES_MAX = 4 * KIB
-"""A larger patch gets no warnings: it is not written by hand, and decoding it again would delay other requests."""
-
 
 RAW_TYPE: Final = "application/octet-stream"
 MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
@@ -256,27 +250,11 @@ class ResultJson(models.AnswerModel, kw_only=True):
     previous: models.RecordJson | UnsetType | None = UNSET
     anchor: int | UnsetType = UNSET
     error: models.ProblemJson | UnsetType = UNSET
-    warnings: list[str] | UnsetType = UNSET
 
 
 def mutation_json(key: bytes, response: Any) -> ResultJson:
     existed, number = getattr(response, "existed", UNSET), getattr(response, "number", UNSET)
     return ResultJson(key=json_bytes(key), version=response.version, existed=existed, number=number)
-
-
-def merge_warnings(merge: bytes) -> list[str] | UnsetType:
-    """Warn of a dotted top-level name in an accepted merge patch, which callers often mean as a path.
-
-    Deeper names are usually data, as in {"hits": {"example.com": 1}}.
-    """
-    if len(merge) > WARNED_MERGE_BYTES_MAX or b"." not in merge:
-        return UNSET
-    with suppress(ValueError, RecursionError):  # no patch fails for a warning
-        for name in json.loads(merge):
-            if "." in name:
-                remedy = 'for a nested field, write {"a": {"b": ...}}'
-                return [f"the patch treats {name[:40]!a} as a literal name: {remedy}"]
-    return UNSET
 
 
 async def mutate(call: RestCall, request: Any) -> ResultJson:
@@ -289,8 +267,6 @@ async def mutate(call: RestCall, request: Any) -> ResultJson:
         answer.previous = models.record_json(response.previous) if response.HasField("previous") else None
     if getattr(request, "return_record", False):
         answer.record = models.record_json(response.record)
-    if isinstance(request, kv_pb2.PatchRequest):
-        answer.warnings = merge_warnings(request.merge or request.edits.merge)
     return answer
 
 
@@ -451,6 +427,7 @@ class PatchParameters(MutationParameters, kw_only=True):
     upsert: Annotated[bool, Meta(description=f"Create the record if it is missing, with the given {TTL}.")] = False
     ttl: Ttl = field(default=NEVER, name=TTL)
     return_record: Annotated[bool, Meta(description="Include the new record.")] = False
+    literal_names: Annotated[bool, Meta(description="Store names such as $set or a.b as fields.")] = False
 
 
 # Raw, so that no number passes a float.
@@ -471,7 +448,8 @@ Bounds: TypeAlias = Annotated[
 class ChangesJson(models.RequestModel, kw_only=True):
     """A JSON Merge Patch in `merge`, followed by edits in the order listed, each mapping dotted paths to operands.
 
-    `ttl_s` applies to a new record, or to any record if `keep_ttl` is false.
+    `ttl_s` applies to a new record, or to any record if `keep_ttl` is false. Names such as `$set` or `a.b` in `merge`
+    need `literal_names`.
     """
 
     merge: JsonObject = field(default_factory=Raw)
@@ -484,6 +462,7 @@ class ChangesJson(models.RequestModel, kw_only=True):
     maximum: Bounds = field(default_factory=dict)
     ttl_s: Seconds | None = None
     keep_ttl: bool = True
+    literal_names: bool = False
 
 
 if TYPE_CHECKING:
@@ -508,7 +487,7 @@ class PatchJson(MutationWithChanges, kw_only=True, tag="patch"):
 def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
     """The edits of a patch. Paths are sorted, because all attempts must have the same fingerprint (P3)."""
     new_ttl_ms = None if changes.keep_ttl else milliseconds(changes.ttl_s)
-    edits = kv_pb2.Edits(merge=bytes(changes.merge), new_ttl_ms=new_ttl_ms)
+    edits = kv_pb2.Edits(merge=bytes(changes.merge), new_ttl_ms=new_ttl_ms, literal_names=changes.literal_names)
     for kind in NAMED_KINDS:
         operands: dict[str, Raw] = getattr(changes, kind.name.lower())
         for path in sorted(operands):
@@ -525,7 +504,7 @@ def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
     if has_edits or not changes.keep_ttl:
         return {**fields, "edits": edits}
     add = {each.path: each.operand.decode(errors="replace") for each in edits.fields}
-    return {**fields, "merge": edits.merge, "add": add}
+    return {**fields, "merge": edits.merge, "add": add, "literal_names": edits.literal_names}
 
 
 class EditParameters(MutationParameters, kw_only=True):
@@ -551,7 +530,9 @@ async def patch(call: RestCall, given: PatchParameters) -> ResultJson:
         raise InvalidRequest(Reason.PATCH_INVALID, "the query parameter add names a path twice")
     own: Fields = {"upsert": given.upsert, "ttl_ms": ttl_ms(given.ttl), "return_record": given.return_record}
     try:
-        request = kv_pb2.PatchRequest(merge=call.body, add=add, **own, **given.fields())
+        request = kv_pb2.PatchRequest(
+            merge=call.body, add=add, literal_names=given.literal_names, **own, **given.fields()
+        )
     except UnicodeError as error:
         raise malformed("the query parameter add has bytes that are not UTF-8") from error
     return await mutate(call, request)

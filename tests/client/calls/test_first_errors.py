@@ -39,7 +39,7 @@ async def test_the_advice_for_a_naive_time_finds_stored_times_without_an_offset(
     """`$zone` comes first, because an offset finds only the others."""
     async with client_of() as client:
         days = client.namespace("day/").with_codec("json")
-        await days.set_many({"naive": {"at": JULY}, "aware": {"at": JULY.replace(tzinfo=UTC)}})
+        await days.set_many({"naive": {"at": JULY.isoformat()}, "aware": {"at": JULY.replace(tzinfo=UTC)}})
 
         async def since(moment):
             return sorted([each.key async for each in days.query({"at": {"$gte": moment}}, allow_scan=True)])
@@ -59,7 +59,9 @@ async def test_the_advice_for_a_naive_time_finds_stored_times_without_an_offset(
 @virtual_time
 async def test_the_advice_for_a_naive_time_in_a_condition_names_operands_that_it_takes():
     async with client_of() as client:
-        await client.with_codec("json").set_many({"naive": {"at": JULY}, "aware": {"at": JULY.replace(tzinfo=UTC)}})
+        await client.with_codec("json").set_many(
+            {"naive": {"at": JULY.isoformat()}, "aware": {"at": JULY.replace(tzinfo=UTC)}}
+        )
 
         async def is_after(key, moment):
             transaction = client.transact().when(CompareField(key, "at", ">", moment)).then(Set("k", "v"))

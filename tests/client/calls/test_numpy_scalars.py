@@ -29,13 +29,13 @@ async def keys(results):
 async def client_results(client, two, half, yes, day, hour):
     view = client.namespace("v/").with_codec("json")
     await view.create_index("n", fields=["n"], unique=yes, wait=yes)
-    value = {"n": two, "x": half, "b": yes, "d": day, "m": {two: [half]}}
+    value = {"n": two, "x": half, "b": yes, "d": day, "m": {"k": [half]}}
     version = await view.set("a", value, {"e": two, "f": [half, yes, day]}, ttl=hour, if_absent=yes, timeout=two)
     await view.patch("a", {"y": yes}, add={"x": half}, keep_ttl=yes, if_version=type(two)(version))
     await view.patch("a", append={"l": [two]}, maximum={"x": two}, minimum={"d": day}, upsert=yes)
     groups = defaultdict(list, {two: [half]})
     await view.patch("a", {"counts": Counter([two, two]), "groups": groups}, append={"l": [OrderedDict({two: yes})]})
-    await view.set("counts", Counter([two, two]))
+    await view.set("counts", Counter(a=two))
     yield (await view.get("counts")).value
     record = await view.get("a")
     yield record.value, record.indexes, round(record.ttl_s, -2)

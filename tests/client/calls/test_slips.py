@@ -23,10 +23,8 @@ from model.worlds import World
 from support.virtual_time import virtual_time
 
 import ringhold
-from ringhold import AsyncClient, AsyncResults, Index, Patch, RingholdError, RingholdWarning, Set
-from ringhold.api.client._core.calls import AttemptFailed
+from ringhold import AsyncClient, AsyncResults, Index, RingholdError, RingholdWarning, Set
 from ringhold.api.client._core.check_history import SCOPES_MAX
-from ringhold.api.errors import error_for
 
 PLAYERS = {
     name: {
@@ -196,8 +194,9 @@ async def test_each_line_has_its_outcome(table, diagnostics):
 
 
 REQUESTS_OF_TWO_CALLS = {
-    'client.find("tag", "sale")': 2,
-    'players.find("by_team", 5, where={"tag": "sale"}, filter={"points": {"$ne": 1}})': 2,
+    'client.find("tag", "sale", missing_ok=True)': 2,
+    'players.find("by_team", 5, where={"tag": "sale"}, filter={"points": {"$ne": 1}}, missing_ok=True)': 2,
+    'players.find("by_team", "blue")': 2,
     'await players.count_matches("by_team", "blue")': 2,
     'players.scan(filter={"points": 77})': 2,
     'matching({"deleted": {"$ne": True}})': 2,
@@ -205,11 +204,11 @@ REQUESTS_OF_TWO_CALLS = {
     'players.query(fields=["bonus"], order_by="points")': 2,
     'await red.aggregate({"total": {"$sum": "bonus"}})': 2,
     'await client.collection(Player, prefix="numbered/", key_type=int).count()': 4,
-    'await players.patch("ann", {"due": 1, "example.com": 1})': 3,
+    'await players.patch("ann", {"due": 1, "example.com": 1}, literal_names=True)': 2,
     'await players.patch("ann", {"due": 1.5, "contact": {"mail": "ann@example.com"}})': 2,
     'await matching({"team": "blue"}).delete()': 2,
     'await matching({"team": {"$ne": "red"}}).delete()': 3,
-    'players.query({"team": "red", "name": "bob"}, order_by="due")': 3,
+    'players.query({"team": "red", "name": "bob"}, order_by="due:default=null")': 2,
 }
 
 
@@ -245,21 +244,13 @@ HARMFUL_WRITES = [
 
 @pytest.mark.long
 @virtual_time
-async def test_with_warnings_as_errors_a_harmful_write_is_stopped_every_time():
+async def test_a_harmful_write_is_stopped_every_time():
     async with cluster_with_players() as (_, client):
         before = [each async for each in client.scan()]
         for line in HARMFUL_WRITES * 2:
-            with pytest.raises(RingholdWarning):
+            with pytest.raises((RingholdError, RingholdWarning, ringhold.ModelMismatch)):
                 await result_of(line, names_for(client))
         assert [each async for each in client.scan()] == before
-
-
-@virtual_time
-async def test_a_dotted_name_is_checked_again_after_a_record_without_the_object():
-    async with cluster_with_players() as (_, client):
-        await client.patch("player/new", {"contact.city": "Rome"}, upsert=True)
-        with pytest.warns(RingholdWarning, match="literal name"):
-            await client.patch("player/ann", {"contact.city": "Rome"})
 
 
 @pytest.mark.long
@@ -271,7 +262,7 @@ async def test_no_earlier_or_concurrent_call_lets_a_misspelled_delete_through():
         await reset(client)
         assert await mistaken.count() == len(PLAYERS)
         outcomes = await asyncio.gather(mistaken.delete(), mistaken.delete(), return_exceptions=True)
-        assert list(map(type, outcomes)) == [RingholdWarning] * 2
+        assert list(map(type, outcomes)) == [ringhold.InvalidRequest] * 2
 
 
 @pytest.mark.long
@@ -291,23 +282,3 @@ async def test_samples_are_few_and_stay_within_the_shard_and_the_timeout_of_thei
             found = client.query({"team": "red"}, prefix=f"{user}/", hash_tag="a", allow_scan=True, timeout=1)
             assert not await found.exists()
         assert samples == [(b"a", 0.25)] * SCOPES_MAX
-
-
-@pytest.mark.long
-@virtual_time
-async def test_the_read_before_a_patch_counts_towards_its_timeout(monkeypatch):
-    async def unanswered(effect):
-        await asyncio.wait([asyncio.Future()], timeout=effect.timeout_s)
-        return AttemptFailed(error_for("TIMED_OUT", "no answer"))
-
-    async with client_of(diagnostics=True) as client:
-        monkeypatch.setattr(client._sender.connections, "send", unanswered)
-        now = asyncio.get_running_loop().time
-        for write in (
-            lambda: client.patch("a", {"a.b": 1}, timeout=4),
-            lambda: client.transact().then(Patch("a", {"c.d": 1})).commit(timeout=4),
-        ):
-            started_at = now()
-            with pytest.raises(RingholdError):
-                await write()
-            assert now() - started_at < 4.01

@@ -1,6 +1,6 @@
 """Where the client tests or adds up the objects of a collection, a call keeps the guarantees that the nodes give it."""
 
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from functools import partial
 from itertools import count, product
@@ -71,9 +71,8 @@ async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_
         assert await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count() == ACCOUNTS
 
 
-@pytest.mark.parametrize("needed_level", [4, 99], ids=["sweep", "cluster without sweeps"])
 @virtual_time
-async def test_a_delete_removes_the_records_that_move_within_its_selection(needed_level):
+async def test_a_delete_removes_the_records_that_move_within_its_selection():
     """One moves behind the position, and one after it was found. A third leaves the selection, and stays."""
     async with ranked_accounts() as accounts:
         client = accounts.client
@@ -85,9 +84,7 @@ async def test_a_delete_removes_the_records_that_move_within_its_selection(neede
             return await client.batch(operations, **options)
 
         client.batch = after_moves
-        warning = pytest.warns(UserWarning, match="below feature level 4") if needed_level > 4 else nullcontext()
-        with replaced("WALKS_LEVEL", needed_level), warning:
-            assert await accounts.delete_matches("by_rank", Between(-9, 50), filter={"coins": 1}) == 8
+        assert await accounts.delete_matches("by_rank", Between(-9, 50), filter={"coins": 1}) == 8
         assert [each.key async for each in accounts.scan(filter={"coins": 1})] == [b"1"]
 
 
@@ -118,14 +115,14 @@ async def test_the_counts_of_an_index_have_each_record_once(examined_max):
 
 
 @virtual_time
-async def test_without_walks_a_count_of_several_pages_warns():
+async def test_without_walks_a_count_of_several_pages_is_refused():
     async with ranked_accounts() as accounts:
         with replaced("WALKS_LEVEL", 99):
             assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
-            with pytest.warns(UserWarning, match="below feature level 4"):
-                assert await accounts.count_matches("by_rank", Between(0), filter={"coins": 1}) == ACCOUNTS
-            with pytest.warns(UserWarning, match="below feature level 4"):
-                assert await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count() == ACCOUNTS
+            with pytest.raises(Unsupported, match="below feature level 4"):
+                await accounts.count_matches("by_rank", Between(0), filter={"coins": 1})
+            with pytest.raises(Unsupported, match="below feature level 4"):
+                await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count()
 
 
 class Task(BaseModel):

@@ -10,7 +10,7 @@ from client.models.test_collections_under_writes import between_requests
 from model.cluster import client_of, replaced
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import Set
+from ringhold import Set, Unsupported
 from ringhold.node.query.leader.kept_views import KEPT_S_MAX, KeptViews
 from ringhold.node.reading.continued_counts import CountByKey
 
@@ -89,23 +89,15 @@ async def test_a_record_that_moves_counts_once(way, pages_by_key):
 
 
 @virtual_time
-async def test_the_order_of_the_index_alone_would_count_wrongly():
-    async with jobs(nodes=1) as client:
-        keep_moving(client)
-        with replaced("WALKS_LEVEL", 99), pytest.warns(UserWarning, match=INEXACT), pytest.raises(AssertionError):
-            await check_counts(client)
-
-
-@virtual_time
-async def test_below_the_level_each_count_of_several_pages_warns():
+async def test_below_the_level_each_count_of_several_pages_is_refused():
     async with jobs(nodes=1, page_bytes_max=400) as client:
         view = client.namespace("job/")
         named = client.count_matches, client.count_by_value, view.count_matches, view.count_by_value
         calls = [partial(each, "by_state", "open") for each in (*named, partial(view.delete_matches, dry_run=True))]
         with replaced("WALKS_LEVEL", 99):
             assert await client.count_matches("by_state", "done") == await view.count_matches("by_state", "done") == 1
-            for call in (*calls, client.index_sizes, view.query({"state": "open"}).count):
-                with pytest.warns(UserWarning, match=INEXACT):
+            for call in (*calls, view.query({"state": "open"}).count):
+                with pytest.raises(Unsupported, match=INEXACT):
                     await call()
 
 

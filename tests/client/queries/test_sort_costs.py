@@ -10,7 +10,7 @@ from client.queries.test_sorted_queries import keys, numbered
 from model.cluster import client_of
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import Index, RingholdError, Set
+from ringhold import Index, InvalidRequest, RingholdError, Set
 from ringhold.node.query.leader.local_query import LocalQueries
 
 pytestmark = pytest.mark.long
@@ -129,7 +129,7 @@ async def test_a_field_that_no_record_has_warns():
             partial(client.transaction, lambda txn: txn.query({}, prefix="r/{t}", order_by="typo").first()),
         ]
         for call in calls:
-            with pytest.warns(UserWarning, match="no matching record has the sort field 'typo"):
+            with pytest.raises(InvalidRequest, match="has the sort field 'typo"):
                 await call()
 
 

@@ -95,7 +95,7 @@ def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str,
         ann.set("ann/1", "", indexes={"mail": "x", "pay": "7"})
         assert next(changes).key == b"ann/1"
     assert [match.key for match in ann.find("mail", prefix="x", where={"pay": StartsWith("7")})] == [b"ann/1"]
-    assert list(ann.find("mail", "x", where={"pay": StartsWith("73")})) == []
+    assert list(ann.find("mail", "x", where={"pay": StartsWith("73")}, missing_ok=True)) == []
 
 
 def test_a_tenant_exports_without_a_snapshot(clients: dict[str, Client]) -> None:

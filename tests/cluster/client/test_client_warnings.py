@@ -52,17 +52,17 @@ def patient_probes(monkeypatch):
 
 @pytest.mark.parametrize("method", ["find", "count_matches", "count_by_value", "delete_matches"])
 def test_a_condition_on_a_name_that_is_no_index(client, method):
-    """An index with other entries gets no warning, and neither does a declared one without entries."""
+    """An index with other entries is accepted, and so is a declared one without entries."""
 
     def ask(**where):
         result = getattr(client, method)("warned", where=where, **{"whole_index": True} if "delete" in method else {})
         return list(result) if method == "find" else result
 
-    with pytest.warns(RingholdWarning, match="'email' in its conditions is not a declared index"):
-        assert not ask(email="a")
+    with pytest.raises(InvalidRequest, match=r"'email' is not declared .* A condition names an index"):
+        ask(email="a")
     with pytest.warns(RingholdWarning, match="got no entries"):
         client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
-    assert not any([ask(email="a"), ask(warned=2), ask(**{"warned.age": 1})])
+    assert not any([ask(warned=2), ask(**{"warned.age": 1})])
 
 
 def test_a_collection_raises_an_error_for_such_a_condition(client):
@@ -73,21 +73,12 @@ def test_a_collection_raises_an_error_for_such_a_condition(client):
 
 
 @pytest.mark.usefixtures("client")
-def test_the_command_line_prints_a_note(shared_one):
-    """It has no line of source code."""
-    done = run_ringhold("find", "warned", "--where", "email=a", "--endpoints", shared_one.grpc)
-    assert (done.returncode, "Warning" in done.stderr) == (0, False)
-    assert "note: the query finds nothing, because 'email'" in done.stderr
-
-
-def test_a_dotted_name_that_hides_a_nested_field(client):
-    """Other names with dots are ordinary ones."""
-    for merge, name in (({"home.city": 1}, "home.city"), ({"home": {"place.x": 1}}, "place.x")):
-        with pytest.warns(RingholdWarning, match=f"treats '{name}' as a literal name"):
-            client.patch(PREFIX + "1", merge)
-    client.patch(PREFIX + "1", {"example.com": 1, "email.old": 1, "home": {"a.b": 2}})
-    client.patch(PREFIX + "2", {"other.name": 1}, upsert=True)
-    assert client.get(PREFIX + "2").value == b'{"other.name":1}'
+def test_a_command_fails_for_a_missing_index_unless_that_is_expected(shared_one):
+    command = ("find", "warned", "--where", "email=a", "--endpoints", shared_one.grpc)
+    done = run_ringhold(*command)
+    assert done.returncode != 0
+    assert "pass --missing-ok" in done.stderr
+    assert run_ringhold(*command, "--missing-ok").returncode == 0
 
 
 @pytest.mark.parametrize(

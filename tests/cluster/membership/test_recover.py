@@ -59,7 +59,7 @@ def check_everything(node: NodeProcess) -> None:
         for key in KEYS:
             client.set(key, b"after", indexes={INDEX: [b"new"]})
         assert {match.key for match in client.find(INDEX, b"new")} == KEYS.keys()
-        assert [match.key for match in client.find(INDEX, TAG)] == []
+        assert [match.key for match in client.find(INDEX, TAG, missing_ok=True)] == []
 
 
 @pytest.mark.parametrize("engine", ["sqlite", pytest.param("rocksdb", marks=pytest.mark.exhaustive)])
@@ -173,7 +173,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         assert ended.returncode == 0, ended.stderr
         start_and_wait([survivor])
         with Client([survivor.grpc], timeout=10.0) as client:
-            assert {match.key for match in client.find(INDEX, TAG)} == kept
+            assert {match.key for match in client.find(INDEX, TAG, missing_ok=True)} == kept
         load(survivor)
         check_everything(survivor)
 

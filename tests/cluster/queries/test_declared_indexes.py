@@ -38,7 +38,7 @@ def test_an_index_is_built_maintained_and_dropped(shared_three):
             view.set("1", b'{"tags": {}}')
         assert view.drop_index("declared_tag")
         assert view.list_indexes() == []
-        assert list(client.find("declared_tag", "t1")) == []
+        assert list(client.find("declared_tag", "t1", missing_ok=True)) == []
 
 
 def test_every_kind_of_write_maintains_an_index(shared_three):

@@ -347,7 +347,7 @@ async def test_a_leader_without_a_quorum_is_called_once(client: Any, cluster: Fa
     for key in keys:
         assert await client.set(key, "2")
         assert (await client.get(key)).value == b"2"
-        assert [found async for found in client.find("none", "x")] == []
+        assert [found async for found in client.find("none", "x", missing_ok=True)] == []
     assert [call.address for call in cluster.calls[mark:]].count(cut_off.address) == 1
     sent = [call for call in cluster.calls[mark:] if call.method in {"Get", "Set"}]
     assert all(call.address == cluster.leader_of(call.request.key).address for call in sent[-20:])

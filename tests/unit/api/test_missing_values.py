@@ -2,13 +2,11 @@
 
 from dataclasses import make_dataclass
 from datetime import datetime
-from decimal import Decimal
 
 import numpy as np
 import pytest
 from pydantic import create_model
 
-from ringhold import RingholdWarning
 from ringhold.api.client._core.value_codecs import CODECS
 from ringhold.api.client._models.model_writes import ModelWriter
 
@@ -25,13 +23,6 @@ def test_the_markers_of_pandas_and_numpy_are_refused():
             with pytest.raises((TypeError, ValueError)):
                 encode(value)
     assert encode(pd.Timestamp("2027-01-02T10:00:00Z")) == b'"2027-01-02T10:00:00+00:00"'
-
-
-def test_a_decimal_nan_gets_a_warning():
-    """It is no error, because `Decimal` reads the text back."""
-    with pytest.warns(RingholdWarning, match="use None"):
-        assert encode([Decimal("NaN")]) == b'["NaN"]'
-    assert encode([Decimal("1.50")]) == b'["1.50"]'
 
 
 @pytest.mark.long

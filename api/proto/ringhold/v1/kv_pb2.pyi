@@ -273,7 +273,7 @@ class TouchResponse(_message.Message):
     def __init__(self, version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
 
 class PatchRequest(_message.Message):
-    __slots__ = ("key", "merge", "add", "request_id", "anchor", "condition", "upsert", "ttl_ms", "return_record", "edits")
+    __slots__ = ("key", "merge", "add", "request_id", "anchor", "condition", "upsert", "ttl_ms", "return_record", "edits", "literal_names")
     class AddEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -291,6 +291,7 @@ class PatchRequest(_message.Message):
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     RETURN_RECORD_FIELD_NUMBER: _ClassVar[int]
     EDITS_FIELD_NUMBER: _ClassVar[int]
+    LITERAL_NAMES_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     merge: bytes
     add: _containers.ScalarMap[str, str]
@@ -301,19 +302,22 @@ class PatchRequest(_message.Message):
     ttl_ms: int
     return_record: bool
     edits: Edits
-    def __init__(self, key: _Optional[bytes] = ..., merge: _Optional[bytes] = ..., add: _Optional[_Mapping[str, str]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., upsert: bool = ..., ttl_ms: _Optional[int] = ..., return_record: bool = ..., edits: _Optional[_Union[Edits, _Mapping]] = ...) -> None: ...
+    literal_names: bool
+    def __init__(self, key: _Optional[bytes] = ..., merge: _Optional[bytes] = ..., add: _Optional[_Mapping[str, str]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., upsert: bool = ..., ttl_ms: _Optional[int] = ..., return_record: bool = ..., edits: _Optional[_Union[Edits, _Mapping]] = ..., literal_names: bool = ...) -> None: ...
 
 class Edits(_message.Message):
-    __slots__ = ("merge", "fields", "new_ttl_ms", "forms")
+    __slots__ = ("merge", "fields", "new_ttl_ms", "literal_names", "forms")
     MERGE_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     NEW_TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    LITERAL_NAMES_FIELD_NUMBER: _ClassVar[int]
     FORMS_FIELD_NUMBER: _ClassVar[int]
     merge: bytes
     fields: _containers.RepeatedCompositeFieldContainer[Edit]
     new_ttl_ms: int
+    literal_names: bool
     forms: _containers.RepeatedCompositeFieldContainer[FieldForm]
-    def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ..., forms: _Optional[_Iterable[_Union[FieldForm, _Mapping]]] = ...) -> None: ...
+    def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ..., literal_names: bool = ..., forms: _Optional[_Iterable[_Union[FieldForm, _Mapping]]] = ...) -> None: ...
 
 class FieldForm(_message.Message):
     __slots__ = ("path", "store_null", "round_to_double", "omit_default")
@@ -481,7 +485,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "inexact", "join_offer")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "is_declared", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "inexact", "join_offer")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -493,6 +497,7 @@ class GetByIndexResponse(_message.Message):
     VALUE_COUNTS_FIELD_NUMBER: _ClassVar[int]
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
     IS_COMPOUND_FIELD_NUMBER: _ClassVar[int]
+    IS_DECLARED_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
     OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
@@ -512,6 +517,7 @@ class GetByIndexResponse(_message.Message):
     value_counts: _containers.RepeatedCompositeFieldContainer[ValueCount]
     explanation: QueryExplanation
     is_compound: bool
+    is_declared: bool
     stored: StoredMatches
     offers_shares: bool
     share: PageShare
@@ -520,7 +526,7 @@ class GetByIndexResponse(_message.Message):
     is_within_prefix: bool
     inexact: bool
     join_offer: bytes
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., is_declared: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
     __slots__ = ("name", "fields", "paths", "descending")

@@ -14,6 +14,7 @@ from .....api._internal.indexes.selections import require_select
 from .....api.cli.errors import UsageError
 from .....api.cli.index_values import conditions_of, leading_values
 from .....api.client._core.declared_indexes import create_request, declared_index_of, empty_build_text, outdated_text
+from .....api.client._core.index_names import missing_index
 from .....api.client._core.wire import query_request
 from .....api.errors import Reason, Unsupported
 from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -83,6 +84,15 @@ def query_in_form(visit: Visit) -> kv_pb2.GetByIndexRequest:
     return query
 
 
+async def check_index_names(visit: Visit, query: kv_pb2.GetByIndexRequest, declared: Sequence[str]) -> None:
+    """Raise InvalidRequest if an empty result is due to an index that is not declared and has no entries."""
+    for name in (query.index, *(each.index for each in query.where)):
+        if name not in declared:
+            entries = await visit.run(kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, allow_partial=True))
+            if not (entries.matches or entries.next_page_token or entries.missing_partitions):
+                raise missing_index(name, declared, "A lookup or a condition names an index, not a field")
+
+
 async def find(visit: Visit) -> RenderedPage:
     declared = await declared_indexes(visit)
     fields = next((each.definition.fields for each in declared if each.definition.name == visit.text("index")), ())
@@ -92,7 +102,9 @@ async def find(visit: Visit) -> RenderedPage:
     form = {"declared": declared, "fields": fields, "boxes": boxes, "types": TypeName, "asked": query_fields_of(visit)}
     if visit.text("index"):
         with visit.showing_errors():
-            answer = await visit.run(query_in_form(visit))
+            answer = await visit.run(query := query_in_form(visit))
+            if not (answer.matches or answer.next_page_token or query.page_token):
+                await check_index_names(visit, query, [each.definition.name for each in declared])
             table = await table_of(visit, ((match.key, match.record) for match in answer.matches))
             return page("query", **form, answer=answer, table=table, next_page=token_text(answer.next_page_token))
     return page("query", **form, answer=None)

@@ -2,6 +2,7 @@
 
 import json
 
+import pytest
 from support.rest import rest_node
 
 MERGE_PATCH = "Content-Type: application/merge-patch+json"
@@ -79,16 +80,23 @@ async def test_matches_are_patched_page_by_page() -> None:
         assert (await node.ask("GET /v1/kv/a%2F1")).body == b'{"n":2}'
 
 
-async def test_each_route_warns_of_a_dotted_name() -> None:
-    merge = {"a.b": None}
-    by_filter = {"filter": {}, "allow_scan": True, "merge": merge}
+@pytest.mark.parametrize("merge", [{"a.b": None}, {"$set": {"n": 1}}, {"a": {"n": {"$inc": 1}}}])
+async def test_each_route_refuses_mongodbs_notation_unless_names_are_literal(merge) -> None:
     async with rest_node() as node:
-        assert "warnings" not in (await node.ask("PATCH /v1/kv/k?upsert=true", {"a": {"b": 1.5, "c.d": 1}})).json
-        batch = await node.ask("POST /v1/batch", {"operations": [{"op": "patch", "key": "k", "merge": merge}]})
-        for answer in (
-            batch.json["results"][0],
-            (await node.ask("PATCH /v1/kv/k", merge)).json,
-            (await node.ask("POST /v1/patch-first", by_filter)).json,
-            (await node.ask("POST /v1/patch-matches", by_filter)).json,
-        ):
-            assert "'a.b' as a literal name" in answer["warnings"][0]
+        assert (await node.ask("PATCH /v1/kv/k?upsert=true", {"a": {"$ref": 1.5, "c.d": [{"$set": 1}]}})).status == 200
+        for is_literal, status in (False, 422), (True, 200):
+            changes = {"merge": merge, "literal_names": is_literal}
+            operation, by_filter = {"op": "patch", "key": "k", **changes}, {"filter": {}, "allow_scan": True, **changes}
+            for route, body in (
+                (f"PATCH /v1/kv/k?literal_names={json.dumps(is_literal)}", merge),
+                ("POST /v1/patch/k", changes),
+                ("POST /v1/patch/k", changes | {"append": {"list": [1]}}),
+                ("POST /v1/txn", {"then": [operation]}),
+                ("POST /v1/patch-first", by_filter),
+                ("POST /v1/patch-matches", by_filter),
+            ):
+                answer = await node.ask(route, body)
+                assert answer.status == status, route
+                assert is_literal or "pass literal_names" in answer.json["detail"]
+            batch = await node.ask("POST /v1/batch", {"operations": [operation, {"op": "increment", "key": "n"}]})
+            assert ["error" in each for each in batch.json["results"]] == [not is_literal, False]

@@ -42,9 +42,9 @@ async def test_tokens_lead_forward_and_back_in_the_order_of_the_query():
 async def test_a_sorted_page_has_its_offset_once():
     async with rest_node() as node:
         await fill(node)
-        given = {"order_by": "m,-n", "offset": 1, "limit": 2, "explain": "true"}
+        given = {"order_by": "m:default=null,-n", "offset": 1, "limit": 2, "explain": "true"}
         first = (await node.ask(query(**given))).json
-        assert (first["explanation"]["sorted_by"], first["explanation"]["skipped"]) == (["m", "-n"], 1)
+        assert (first["explanation"]["sorted_by"], first["explanation"]["skipped"]) == (["m:default=null", "-n"], 1)
         pages = [
             (await node.ask(query(**given, page_token=first[f"{it}_page_token"]))).json for it in ("previous", "next")
         ]
@@ -52,14 +52,19 @@ async def test_a_sorted_page_has_its_offset_once():
         assert keys == [["a/7"], ["a/6", "a/5"], ["a/4", "a/3"]]
 
 
-async def test_the_warnings_of_a_sort_are_in_the_response():
+async def test_an_order_or_a_projection_that_cannot_be_meant_is_refused():
     claim = {"filter": {}, "prefix": "a/", "allow_scan": True, "order_by": ["typo"], "merge": {"seen": 1}}
     async with rest_node() as node:
         await fill(node)
         assert "warnings" not in (await node.ask(query(order_by="n"))).json
         for response in (await node.ask(query(order_by="typo")), await node.ask("POST /v1/patch-first", claim)):
-            (warning,) = response.json["warnings"]
-            assert "sort field 'typo'" in warning
+            assert "sort field 'typo'" in response.json["detail"]
+        assert (await node.ask(query(order_by="typo:default=null"))).status == 200
+        assert "cannot exclude" in (await node.ask(query(fields="-n"))).json["detail"]
+        for key, time in ("1", "2026-01-01T13:00:00+02:00"), ("2", "2026-01-01T12:00:00Z"):
+            await node.ask(f"PUT /v1/kv/a/{key}", {"n": 2, "at": time})
+        assert "sort by at:datetime" in (await node.ask(query(order_by="at"))).json["detail"]
+        assert (await node.ask(query(order_by="at:datetime"))).status == 200
 
 
 async def test_a_filter_that_is_too_long_for_a_url_is_posted():
@@ -123,10 +128,10 @@ async def test_after_leaves_out_a_key_or_an_index_value():
             assert (await node.ask(wrong)).problem == (422, "QUERY_INVALID")
 
 
-async def test_an_order_in_the_notation_of_sql_is_a_name_and_warns_unless_a_record_has_it():
+async def test_an_order_in_the_notation_of_sql_is_refused_unless_a_record_has_that_name():
     async with rest_node() as node:
         await fill(node)
-        assert "did you mean '-n'?" in (await node.ask(query(order_by="n desc"))).json["warnings"][0]
+        assert "did you mean '-n'?" in (await node.ask(query(order_by="n desc"))).json["detail"]
         await node.cluster.store(set_request("a/0", '{"n": 9, "n desc": 1}', {}))
         page = (await node.ask(query(order_by="n desc"))).json
         assert (page["records"][-1]["key"], "warnings" in page) == ("a/0", False)

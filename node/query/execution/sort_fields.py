@@ -1,0 +1,103 @@
+"""Refuses an order that is not what its author means: by a field that no record has, or by times that are text.
+
+Leaders report the sort fields that all matches lack. Such a field may be optional, so one page of a scan looks for it.
+"""
+
+import json
+from collections.abc import Iterator, Sequence
+from functools import reduce
+from operator import and_
+
+from ....api._internal.filters.conditions import And, Condition, Exists, Not, Or
+from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.indexes.sort_orders import notation_advice
+from ....api._internal.indexes.text_times import check_order_of_times
+from ....api._internal.values.paths import Path, names_of, path_text
+from ....api._internal.wire.merge import Match, NodeMatches
+from ....api.errors import TRANSIENT_ERRORS
+from ....api.proto.ringhold.v1.kv_pb2 import ScanRequest
+from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ....ring.topology import Topology
+from ...statemachine.encoding import value_in_row
+from ..planning.selection_ranges import invalid
+from ..planning.sort_planning import AS_WRITTEN, PlannedSort
+from .pipeline import Pipeline
+from .scan_pages import scan_page
+
+SEARCH_S_MAX = 2.0
+"""The search also gets at most a quarter of the time that its query has left."""
+
+ACCEPTED_MAX = 1_024
+
+
+class SortFieldCheck:
+    """The check of one gateway. It searches for each field of a prefix only until it has accepted it."""
+
+    def __init__(self, pipeline: Pipeline) -> None:
+        self._pipeline = pipeline
+        self._accepted: set[tuple[bytes, Path]] = set()
+
+    async def check(
+        self,
+        request: QueryRequest,
+        sort: PlannedSort,
+        answers: Sequence[NodeMatches],
+        topology: Topology,
+        deadline: float,
+    ) -> None:
+        """Raises InvalidRequest. A model has checked its own names, but any key of a dict is valid there."""
+        for field, advice in absent_fields(sort, answers):
+            subject = (request.criteria.prefix, path := names_of(field))
+            if subject in self._accepted or (request.sort_fields and not advice):
+                continue
+            if request.criteria.filter and tests_existence(parse_filter(request.criteria.filter).root, path):
+                continue
+            if await self._is_nowhere(*subject, topology, deadline):
+                raise invalid(
+                    f"no record under the prefix has the sort field {field!r}: {advice or 'check its spelling.'} "
+                    f"If the field is optional, sort by {field}:default=null"
+                )
+            if len(self._accepted) >= ACCEPTED_MAX:
+                self._accepted.clear()
+            self._accepted.add(subject)
+
+    async def _is_nowhere(self, prefix: bytes, path: Path, topology: Topology, deadline: float) -> bool:
+        now = self._pipeline.scatter_gather.router.clock.now()
+        wanted = json.dumps({path_text(path): {"$exists": True}})
+        search = ScanRequest(prefix=prefix, filter=wanted, limit=1, keys_only=True)
+        try:
+            page = await scan_page(self._pipeline, search, topology, now + min(SEARCH_S_MAX, (deadline - now) / 4))
+        except TRANSIENT_ERRORS:  # the query itself has an answer, and may not need the partition that is down
+            return False
+        return not (page.records or page.next_page_token)
+
+
+def absent_fields(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Iterator[tuple[str, str | None]]:
+    """The sort fields that no match has, each with what was probably meant. A field of an index is no typo."""
+    if not any(each.matches for each in answers):
+        return
+    indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields
+    absent = reduce(and_, [each.absent_sort_fields for each in answers])
+    for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False)):
+        if absent & (1 << place) and index == AS_WRITTEN and place >= indexed:
+            is_descending = sort.sorting.descending != (place in sort.sorting.inverted)
+            yield field.path, notation_advice(f"-{field.path}" if is_descending else field.path)
+
+
+def tests_existence(condition: Condition, path: Path) -> bool:
+    """Whether a filter has `$exists` for the path, so that its author expects records without it."""
+    match condition:
+        case And() | Or():
+            return any(tests_existence(part, path) for part in condition.parts)
+        case Not():
+            return tests_existence(condition.part, path)
+    return isinstance(condition, Exists) and condition.path == path
+
+
+def check_times(request: QueryRequest, matches: Sequence[Match]) -> None:
+    """Raises InvalidRequest if a page has sorted times as text, and wrongly. A model says itself what is a time."""
+    if request.order_by and not request.sort_fields:
+        positions, is_projected = [pair for pair, _ in matches], bool(request.fields)
+        check_order_of_times(
+            request.order_by, positions, lambda number: value_in_row(matches[number][1]), is_projected=is_projected
+        )
