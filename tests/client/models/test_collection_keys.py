@@ -27,7 +27,6 @@ async def keys_of(results):
 
 @pytest.mark.long
 @pytest.mark.parametrize("keys", [[0, -10, 2**70], IDS, ["", "é", "007"]], ids=["int", "UUID", "str"])
-@pytest.mark.filterwarnings("ignore:the watch is for the single key")  # the empty key looks like a prefix
 @virtual_time
 async def test_each_call_takes_and_returns_keys_of_the_type(keys):
     first, second, third = keys

@@ -163,7 +163,7 @@ def test_an_interrupted_deletion_goes_on_only_with_overwrite(client, destination
 @pytest.mark.parametrize("deleted", ["r/", ""])
 def test_a_deletion_during_a_restore_is_no_success(client, destination, restore, before_batch, deleted):
     backup.create_backup(client, destination)
-    before_batch(3, lambda: client.delete_range(prefix=deleted))
+    before_batch(3, lambda: client.delete_range(prefix=deleted, whole_cluster=not deleted))
     summary = restore("--overwrite", code=1, says="" if deleted else "position of this restore was deleted")
     if deleted:
         assert summary["vanished"] == 40 - client.count() > 0
