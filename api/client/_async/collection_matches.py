@@ -11,7 +11,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, SCAN_COUNTS_LEVEL, VALUES_LEVEL
-from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.filters.python_patterns import without_dialects
