@@ -14,6 +14,9 @@ from .rows import FieldMissing, ImportWarnings, Row, RowError, quoted_names, sim
 HEADER_ROWS_MAX = 20
 """The number of non-empty rows that are searched for the header."""
 
+COLUMNS_MAX = 16_384
+"""As in Excel, and with the unnamed ones. Each column takes about 200 bytes of memory for its name."""
+
 NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][-0-9.,/: TZ]*")
 
 MISSING_VALUES = ("", "-", "?", "na", "n/a", "#n/a", "nan", "null", "none", "nil", "\\n", "unknown", "missing")
@@ -101,11 +104,15 @@ def missing_names(names: Sequence[str], required: Sequence[Spellings]) -> list[s
 
 
 def has_required(header: Sequence[str], required: Sequence[Spellings]) -> bool:
-    return not required or not missing_names([*header, *column_names(header)], required)
+    if not missing_names(header, required):
+        return True
+    return len(header) <= COLUMNS_MAX and not missing_names([*header, *column_names(header)], required)
 
 
 def check_required(header: Sequence[str], required: Sequence[Spellings]) -> None:
-    """Raises FieldMissing if a required name does not occur, RowError if it occurs twice."""
+    """Raises FieldMissing if a required name is missing, RowError if it is repeated or the header is too wide."""
+    if len(header) > COLUMNS_MAX:
+        raise RowError(f"the file has {len(header):,} columns, also counting empty ones; the limit is {COLUMNS_MAX:,}")
     names = column_names(header)
     for wanted in missing_names([*header, *names], required):
         found = f"its fields are {quoted_names(names)}"
@@ -154,7 +161,7 @@ class TableColumns:
         warn_of_repeated_names(header, self.names, warnings)
         if "" in header and any("" in spellings for spellings in required):  # `--key ''`, for the index of pandas
             self.names[header.index("")] = ""
-        self._unnamed = [name for cell, name in zip(header, self.names, strict=True) if name != cell == ""]
+        self._unnamed = [(at, name) for at, name in enumerate(self.names) if name != header[at] == ""]
 
     def is_header(self, line: int, cells: Sequence[Any]) -> bool:
         """Whether the row repeats the header, as in files that were concatenated. A single cell may be a value."""
@@ -168,7 +175,9 @@ class TableColumns:
     def row(self, line: int, cells: Sequence[Any]) -> Row:
         """The row with these cells, without empty ones in unnamed columns. Raises UnicodeEncodeError."""
         fields = dict(zip(self.names, cells, strict=False))
-        for name in self._unnamed:
+        for at, name in self._unnamed:
+            if at >= len(cells):  # a header may end with thousands of empty cells that its rows lack
+                break
             if fields.get(name) in ("", None):
                 fields.pop(name, None)
             else:

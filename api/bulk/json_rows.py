@@ -62,7 +62,7 @@ def has_rows_on_lines(head: list[str]) -> bool | None:
     """
     first = head[0]
     if len(head) > 1:
-        return head[1].startswith("{") and not first.endswith("[")
+        return head[1].startswith("{") and not (first.endswith("[") or ends_within_array(first))
     if not first.startswith("{"):
         return not ARRAY_START.match(first)
     try:
@@ -72,6 +72,19 @@ def has_rows_on_lines(head: list[str]) -> bool | None:
     except RecursionError:
         return True
     return not first[end:].lstrip().startswith(("{", ","))
+
+
+def ends_within_array(line: str) -> bool:
+    """Whether the line ends with a comma after which an object may follow, as the first line of GeoJSON often does."""
+    if not line.endswith(","):
+        return False
+    try:
+        END_FINDER.raw_decode(line + "{}")
+    except json.JSONDecodeError as error:
+        return error.pos > len(line)
+    except RecursionError:
+        return False
+    return False
 
 
 def json_row(number: int, text: str, lines: TextLines) -> Row | BadRow:

@@ -4,6 +4,7 @@ A Parquet file can't be continued after a crash, because its index is at its end
 record batches to its partial file, and converts them when it has all records.
 """
 
+import re
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, BinaryIO
@@ -18,7 +19,7 @@ from .layout import TEXT, FileLayout
 from .parquet_cells import int96_cells
 from .parquet_sizes import rows_per_read
 from .record_fields import ENCODER, ExportPage, exported_record
-from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError
+from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError, quoted_names
 
 INDEX_ENTRY = pa.struct([("name", pa.string()), ("type", pa.string()), ("value", pa.string())])
 SCHEMA = pa.schema(
@@ -33,6 +34,9 @@ SCHEMA = pa.schema(
 
 ROW_GROUP_BYTES = 16 * MIB
 """Larger row groups need more memory. Smaller ones make the index at the end of the file larger."""
+
+UNREADABLE_COLUMN = re.compile(r"field_id=\S+ (.*) \((Interval|Variant)(?:\(\d+\))?\)(?:;| \{)$", re.MULTILINE)
+"""A line of the printed schema with a type that pyarrow gives as its encoding. Nothing else shows a group's type."""
 
 READ_ERRORS = (pa.ArrowException, OSError, ValueError, OverflowError, LookupError)
 """pyarrow reports damage in many ways, also by values that Python can't represent."""
@@ -113,6 +117,9 @@ def parquet_fields(
         file = opened(coerce_int96_timestamp_unit="us")
         has_int96 = any(file.schema.column(place).physical_type == "INT96" for place in range(len(file.schema)))
         files = [file, opened(metadata=file.metadata)] if has_int96 else [file]
+        if unreadable := UNREADABLE_COLUMN.search(str(file.schema)):
+            problem = f"the column {quoted_names([unreadable[1]])} has the type {unreadable[2].upper()}"
+            raise RowError(f"{problem}, which can't be imported: write the file with that column cast to text")
         header = file.schema_arrow.names
         check_required(header, layout.required_columns)
         names = header if len(set(header)) == len(header) else column_names(header)

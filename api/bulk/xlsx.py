@@ -12,7 +12,6 @@ from itertools import count, islice, repeat
 from math import isfinite
 from typing import Any, BinaryIO
 
-import openpyxl
 from openpyxl.utils.exceptions import InvalidFileException
 
 from ..limits import MIB
@@ -30,6 +29,7 @@ from .iso_times import duration_text
 from .layout import FileLayout
 from .rows import BadRow, FieldMissing, ImportWarnings, Row, RowError, quoted_names
 from .text_lines import LINE_CHARACTERS_MAX, too_long_text
+from .workbook_reader import open_workbook, unescaped
 
 UNPACKED_BYTES_MIN = 16 * MIB
 UNPACKED_RATIO_MAX = 100
@@ -46,7 +46,6 @@ SAMPLE_ROWS_MAX = 200
 """The rows below a header that show whether it is one."""
 
 FORMULA_TAG = re.compile(rb"<(?:\w+:)?f[ >]")
-CONTROL_ESCAPE = re.compile(r"_x(00[01][0-9A-Fa-f])_")
 
 READ_ERRORS = (
     *(zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, OSError, SyntaxError, InvalidFileException),
@@ -55,7 +54,7 @@ READ_ERRORS = (
 """zipfile, the XML parser and openpyxl check little, so damage shows in many ways."""
 
 SheetRow = tuple[int, list[Any], str]
-"""The number of a row, its values, and the name of a cell in it that has a formula without a result."""
+"""The number of a row, its values, and why one of its cells can't be read, or ""."""
 
 
 def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row | BadRow]:
@@ -71,18 +70,17 @@ def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) ->
             if not header:
                 return
             columns = TableColumns(header=header, layout=layout, warnings=warnings)
-            for number, values, uncalculated in rows:
+            for number, values, problem in rows:
                 if layout.columns and len(values) > len(header):
                     yield BadRow(number, f"{len(values)} cells, but --columns has {len(header)}")
                     continue
                 cells = [cell.strip() if layout.trim and isinstance(cell, str) else cell for cell in values]
-                cells += [None] * (len(header) - len(cells))
+                cells += [None] * (columns.width - len(cells))
                 if len(cells) > len(header):  # the empty cells at the end of the header are not in the file
                     header += [""] * (len(cells) - len(header))
                     columns = TableColumns(header=header, layout=layout, warnings=warnings)
-                if uncalculated:
-                    advice = "open the file in a spreadsheet and save it"
-                    yield BadRow(number, f"the formula in {uncalculated} has no stored result: {advice}")
+                if problem:
+                    yield BadRow(number, problem)
                 elif sum(len(cell) for cell in cells if isinstance(cell, str)) > LINE_CHARACTERS_MAX:
                     yield BadRow(number, too_long_text())
                 elif not columns.is_header(number, cells):
@@ -129,11 +127,6 @@ def inspect_archive(source: BinaryIO) -> bool:
                         raise RowError("the workbook unpacks to too much memory for its size: save the sheet as CSV")
                     has_formulas, tail = has_formulas or bool(FORMULA_TAG.search(text)), text[-20:]
     return has_formulas
-
-
-def open_workbook(source: BinaryIO, *, results: bool) -> Any:
-    with python_warnings.catch_warnings(action="ignore"):  # of styles and extensions that openpyxl could not write
-        return openpyxl.load_workbook(source, read_only=True, data_only=results, keep_links=False)
 
 
 def choose_sheet(book: Any, layout: FileLayout) -> str:
@@ -188,13 +181,24 @@ def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[Shee
             values = [None if cell.value is None else cell_value(cell, warnings) for cell in cells]
             while values and (values[-1] is None or (isinstance(values[-1], str) and not values[-1].strip())):
                 values.pop()
-            uncalculated = [
-                cell.coordinate
-                for cell, formula in zip(cells, written, strict=False)
-                if formula.data_type == "f" and cell.value is None and cell.data_type == "n"  # f: formula; n: number
-            ]
-            if values or uncalculated:
-                yield number, values, uncalculated[0] if uncalculated else ""
+            problem = uncalculated_problem(cells, written) or date_problem(cells)
+            if values or problem:
+                yield number, values, problem
+
+
+def uncalculated_problem(cells: Sequence[Any], written: Sequence[Any]) -> str:
+    for cell, formula in zip(cells, written, strict=False):
+        if formula.data_type == "f" and cell.value is None and cell.data_type == "n":  # f: formula; n: number
+            return f"the formula in {cell.coordinate} has no stored result: open the file in a spreadsheet and save it"
+    return ""
+
+
+def date_problem(cells: Sequence[Any]) -> str:
+    """openpyxl replaces a number that is too large for its date format by an error, so that it would be lost."""
+    for cell in cells:
+        if cell.data_type == "e" and cell.value == "#VALUE!" and cell._style_id in cell.parent.parent._date_formats:  # noqa: SLF001
+            return f"the cell {cell.coordinate} has the format of a date, but no valid date: correct it or its format"
+    return ""
 
 
 def cell_value(cell: Any, warnings: ImportWarnings) -> Any:
@@ -203,7 +207,7 @@ def cell_value(cell: Any, warnings: ImportWarnings) -> Any:
         warnings.add("error", f"the cell {cell.coordinate} has the error {cell.value}, which is imported as text")
     match cell.value:
         case str(text):
-            return CONTROL_ESCAPE.sub(lambda code: chr(int(code[1], 16)), text) if "_x00" in text else text
+            return unescaped(text)
         case bool(truth):
             return truth
         case int(number) if cell.number_format.startswith("00") and not cell.number_format.strip("0"):

@@ -291,6 +291,28 @@ def test_one_parquet_row_with_a_huge_list_is_refused(module: object, limit: str,
         imported(content, FileLayout(Format.PARQUET, ["id"]))
 
 
+@pytest.mark.parametrize(
+    ("kind", "column", "plain", "annotated"),
+    [
+        # In Thrift's compact form, the name of a column is followed by its annotation, and by 0 at the end.
+        ("INTERVAL", pa.array([bytes(12)], pa.binary(12)), b"\x04span\0", b"\x04span\x25\x2a\0"),
+        ("VARIANT", [{"metadata": b"", "value": b""}], b"\x04span\x15\x04\0", b"\x04span\x15\x04\x5c\x0c\x20\0\0\0"),
+    ],
+    ids=["INTERVAL", "VARIANT"],
+)
+def test_parquet_types_that_arrive_as_their_encoding_are_refused(kind, column, plain, annotated) -> None:
+    """pyarrow can't write them, so the schema is changed here. The same bytes without such a type are imported."""
+    content, layout = (
+        parquet_of(pa.table({"id": [1], "span": column}), store_schema=False),
+        FileLayout(Format.PARQUET, ["id"]),
+    )
+    assert len(imported(content, layout)) == 1
+    footer_size = int.from_bytes(content[-8:-4], "little") + len(annotated) - len(plain)
+    changed = content[:-8].replace(plain, annotated, 1) + footer_size.to_bytes(4, "little") + b"PAR1"
+    with pytest.raises(RowError, match=f"the column 'span' has the type {kind}"):
+        imported(changed, layout)
+
+
 def test_parquet_columns_are_checked_first() -> None:
     """A missing or ambiguous column is reported before any row."""
     with pytest.raises(RowError, match=r"no field 'key'; its fields are 'id'; .* add --key"):

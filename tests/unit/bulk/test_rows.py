@@ -198,6 +198,20 @@ def test_any_header(text: str, rows: list[object], warning: str) -> None:
     assert bool(warnings) == bool(warning)
 
 
+def test_a_table_has_at_most_the_columns_of_a_sheet() -> None:
+    """The empty ones at the end of its header count."""
+    assert read_table(b"id,name" + b"," * 16_382 + b"\n1,Ada\n", CSV)[0] == [ADA]
+    with pytest.raises(RowError, match="16,385 columns, also counting empty ones; the limit is 16,384"):
+        imported(b"id,name" + b"," * 16_383 + b"\n1,Ada\n", CSV)
+
+
+def test_an_object_around_rows_on_lines_is_valid_json() -> None:
+    """It gets the advice about its array. A line of JSON Lines that is cut after a comma is still one bad line."""
+    (problem,), _ = read_table(b'{"type":"FeatureCollection","features":[{"id":1},\n{"id":2},\n{"id":3}]}', JSON)
+    assert problem.endswith("import the output of `jq .features`")
+    assert read_table(b'{"id":1,\n{"id":2}\n', JSON)[0][1] == {"id": 2}
+
+
 def test_the_index_of_pandas_can_be_the_key() -> None:
     """By its empty name, or by the name that it gets."""
     for name in ("", "column_1"):

@@ -42,6 +42,48 @@ def test_cells() -> None:
     )
 
 
+@pytest.mark.parametrize(
+    ("code", "serial", "value"),
+    [
+        *((code, 45322, "2024-01-31") for code in (27, 31, 36, 50, 58, 71, 81)),
+        (32, 0.5, "12:00:00"),
+        (77, 45322.5, "2024-01-31T12:00:00"),
+        (79, 1.5, "PT129600S"),
+        (37, 45322, 45322),
+        (59, 45322, 45322),
+    ],
+)
+def test_the_built_in_formats_of_east_asia_and_thailand(code: int, serial: float, value: object) -> None:
+    """Their dates and times become ISO 8601, and the formats next to them stay numbers."""
+    content = workbook({"S": [["id", "n"], [1, serial]]}, {"B2": "0.00"})
+    content = repacked(content, lambda _, text: text.replace(b'numFmtId="2"', b'numFmtId="%d"' % code))
+    assert read_table(content, XLSX) == ([{"id": 1, "n": value}], "")
+
+
+def test_a_number_that_is_too_large_for_its_date_format_is_a_bad_line() -> None:
+    """It is not replaced by the text of an error."""
+    content = workbook({"S": [["id", "n"], [1, 20260131]]}, {"B2": "yyyy-mm-dd"})
+    assert read_table(content, XLSX)[0][0].startswith("the cell B2 has the format of a date, but no valid date")
+
+
+@pytest.mark.parametrize(
+    ("written", "shown"),
+    [
+        ("a_x005F_x000D_b", "a_x000D_b"),
+        ("box005F_lid", "box005F_lid"),
+        ("_xD83D__xde00_ _x00e9_", "\U0001f600 é"),
+        ("_xD83D_ _X0041_ _x41_", "_xD83D_ _X0041_ _x41_"),
+    ],
+)
+def test_escapes_are_decoded_once(written: str, shown: str) -> None:
+    """In the table of shared strings, and in a cell that has its own."""
+    content = workbook({"S": [["id", "n"], [1, "TEXT"]]})
+    inline = b'<c r="B2" t="inlineStr"><is><t>TEXT</t></is></c>'
+    for book in (content, repacked(content, lambda _, text: re.sub(rb'<c r="B2".*?</c>', inline, text))):
+        escaped = repacked(book, lambda _, text: text.replace(b"TEXT", written.encode()))
+        assert read_table(escaped, XLSX)[0] == [{"id": 1, "n": shown}]
+
+
 def test_a_table_anywhere_in_a_sheet() -> None:
     """Titles, empty rows and columns and repeated headers are treated as in CSV. Lines are the numbers of the rows."""
     rows = [["Staff"], [], [None, "id", 2026], [None, 1], [], [None, "id", 2026], [None, 2, "b", "note"]]

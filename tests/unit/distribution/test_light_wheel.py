@@ -24,6 +24,7 @@ NEED_NODES = {"ringhold.__main__", "ringhold.testing.local_cluster"}
 OPTIONAL = {
     "ringhold.api.backup.s3": {"boto3", "botocore", "urllib3"},
     "ringhold.api.bulk.parquet*": {"pyarrow"},
+    "ringhold.api.bulk.workbook_reader": {"openpyxl"},
     "ringhold.api.bulk.xlsx": {"openpyxl"},
     "ringhold.api._internal.grpc_exporter": {"opentelemetry"},
     "ringhold.api._internal.tracing": {"opentelemetry"},
