@@ -61,7 +61,6 @@ class ModelField:
     other_names: tuple[str, ...] = ()
     is_excluded: bool = False
     is_computed: bool = False
-    is_generic: bool = False
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -188,9 +187,7 @@ def dataclass_fields(model: Any, within: Any) -> Iterator[ModelField]:
         is_required = each.default is each.default_factory is dataclasses.MISSING
         hint = hints.get(each.name, Any)
         annotation = as_inherited(model, each.name, hint)
-        yield ModelField(
-            model, each.name, each.name, annotation, each.default, is_required, is_generic=annotation != hint
-        )
+        yield ModelField(model, each.name, each.name, annotation, each.default, is_required)
 
 
 def field_hints(model: Any) -> dict[str, Any]:
@@ -276,11 +273,6 @@ def substituted(annotation: Any, types: Mapping[Any, Any]) -> Any:
         return types.get(annotation, annotation)
     variables = getattr(annotation, "__parameters__", ()) if get_origin(annotation) else ()
     return annotation[tuple(types.get(each, each) for each in variables)] if variables else annotation
-
-
-def has_wrapper(annotation: Any) -> bool:
-    """Whether an annotation has a part that version 0.4.0 took for an unknown type."""
-    return unwrapped(annotation) is not None or any(map(has_wrapper, get_args(annotation)))
 
 
 def alternatives(annotation: Any) -> list[Any]:

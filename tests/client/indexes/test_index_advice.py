@@ -17,7 +17,7 @@ from model.cluster import client_of, replaced
 from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
-from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, RingholdError, Set
+from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, ModelMismatch, RingholdError, Set
 from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api.client._core.declared_indexes import outdated_text
 from ringhold.node.admin.health_advice import HEALTH_ADVICE
@@ -355,8 +355,8 @@ async def test_the_advised_index_orders_times():
     async with client_of() as client:
         await client.set("s/1", '{"shop": "a", "at": "2026-01-01T08:00:00Z"}')
         await client.set("s/2", '{"shop": "a", "at": "2026-01-01T09:00:00"}')
-        (message,) = await complaints_of(partial(listed, sales(client).query(order_by="at")))
-        assert "give the model an Index with `zone`" in message
+        with pytest.raises(ModelMismatch, match="give the model an Index with `zone`"):
+            await listed(sales(client).query(order_by="at"))
         zoned = sales(client, Index("by_time", "at", zone=ZONE))
         await zoned.ensure_indexes()
         assert not await complaints_of(partial(listed, zoned.query(order_by="at")))
