@@ -2,11 +2,11 @@
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
 #   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data \
-#     -e RINGHOLD_REPLICATION_FACTOR=1 ringhold:0.11.0
+#     -e RINGHOLD_REPLICATION_FACTOR=1 -e RINGHOLD_TRUST=host ringhold:0.11.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
-# Anyone who can connect has full access, even with TLS. Before you publish the ports on another address, follow
-# docs/operate/docker.md, "Serve other machines".
+# Until there is a user, only `docker exec` gets in, and with RINGHOLD_TRUST=host also the clients on a Linux host.
+# For other machines, follow docs/operate/docker.md, "Serve other machines".
 # The base image can be any Debian or Ubuntu image with Python 3.11 to 3.14, pip and venv.
 # Ringhold also runs on Python 3.15, but the image includes RocksDB, whose binding rocksdict has no wheel for it.
 

@@ -458,7 +458,7 @@ mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filte
 		tests/external/mongodb/test_mongodb.py
 
 .PHONY: bench-tools
-bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL, etcd and ghz (both need Go) below .venv/, for benchmarks.
+bench-tools: mongodb-tools ghz-tools ## Install MongoDB, PostgreSQL, etcd and ghz (both need Go) below .venv/, for benchmarks.
 	@if .venv/postgresql/programs/postgres --version 2>/dev/null | grep -F ") $(POSTGRESQL_VERSION)." >/dev/null; then :; \
 	elif command -v micromamba >/dev/null; then rm -rf .venv/postgresql && \
 		micromamba create -y -q -p "$(CURDIR)/.venv/postgresql" --override-channels -c conda-forge postgresql=$(POSTGRESQL_VERSION) && \
@@ -468,6 +468,9 @@ bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL, etcd and ghz (both ne
 	elif rm -rf .venv/etcd && mkdir -p .venv/etcd && command -v go >/dev/null && (cd .venv/etcd && go mod init etcd && \
 		go get go.etcd.io/etcd/server/v3@v$(ETCD_VERSION) && go build -o bin/etcd go.etcd.io/etcd/server/v3); then :; \
 	else echo "etcd $(ETCD_VERSION) was not built: put a current Go on the PATH. Any etcd on the PATH is used." >&2; fi
+
+.PHONY: ghz-tools
+ghz-tools: ## Install ghz below .venv/ (needs Go).
 	@if .venv/ghz/bin/ghz --version 2>&1 | grep -x "v$(GHZ_VERSION)" >/dev/null; then :; \
 	elif command -v go >/dev/null && GOBIN="$(CURDIR)/.venv/ghz/bin" \
 		go install -ldflags "-X main.version=v$(GHZ_VERSION)" github.com/bojand/ghz/cmd/ghz@v$(GHZ_VERSION); then :; \
@@ -551,7 +554,7 @@ image-test: installed image-tools ## Build the image without Docker, run it and 
 KUBERNETES_TOOLS := kube-apiserver:kubernetes-server=1.34 kube-controller-manager:kubernetes-server=1.34 \
 	kube-scheduler:kubernetes-server=1.34 kubectl:kubernetes-client=1.34 etcd:etcd coredns:coredns \
 	helm:kubernetes-helm minio:minio-server docker-compose:docker-compose
-WITH_KUBERNETES_TOOLS := PATH="$$PATH:$(CURDIR)/.venv/kubernetes/bin:/usr/sbin"
+WITH_KUBERNETES_TOOLS := PATH="$$PATH:$(CURDIR)/.venv/kubernetes/bin:$(CURDIR)/.venv/ghz/bin:/usr/sbin"
 
 .PHONY: kubernetes-tools
 kubernetes-tools: ## Install below .venv/ what the PATH lacks of Kubernetes, CoreDNS, Helm, MinIO and Compose (needs micromamba).
@@ -563,7 +566,7 @@ kubernetes-tools: ## Install below .venv/ what the PATH lacks of Kubernetes, Cor
 		micromamba $$verb -y -q -p "$(CURDIR)/.venv/kubernetes" --override-channels -c conda-forge $$missing; fi
 
 .PHONY: kubernetes-test
-kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/external/kubernetes/test_chart.py).
+kubernetes-test: installed kubernetes-tools ghz-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/external/kubernetes/test_chart.py).
 	$(WITH_KUBERNETES_TOOLS) tests/external/kubernetes/isolate.sh env $(PYTEST) --verbose --timeout=900 $(KUBERNETES)
 
 .PHONY: chart-test

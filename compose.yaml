@@ -1,6 +1,5 @@
 # Three nodes on one machine, without TLS and users: docker compose up --detach --wait
-# Anyone who can connect has full access, so keep the ports on 127.0.0.1. Other machines need TLS, a user and
-# RINGHOLD_INSECURE=false. See docs/operate/docker.md, "Docker Compose" and "Serve other machines".
+# Keep the ports on 127.0.0.1. Other machines need TLS and a user: docs/operate/docker.md, "Serve other machines".
 name: ringhold
 
 x-node: &node
@@ -17,6 +16,9 @@ x-settings: &settings
   RINGHOLD_BOOTSTRAP_EXPECT: "3"
   RINGHOLD_CLUSTER_SECRET_FILE: /run/secrets/ringhold/cluster-secret
   RINGHOLD_ENGINE: rocksdb
+  # Who needs no token while there are no users. `host` is every user of a Linux host. Other containers, and clients
+  # of Docker Desktop, need a token or `everyone`.
+  RINGHOLD_TRUST: host
 
 services:
   # Creates the cluster secret once. In a volume it belongs to the image's user, unlike a file of the host.

@@ -1,4 +1,4 @@
-# A cluster of three nodes: kubectl apply -k manifests/base
+# A cluster of three nodes: create its two Secrets, and run kubectl apply -k manifests/base
 # Set the image and the namespace in an overlay. `namePrefix`, `nameSuffix`, `namespace` and `labels` also work in an
 # overlay: all references to names are updated. See docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -16,6 +16,7 @@ resources:
   - services.yaml
   - stateful-set.yaml
   - disruption-budget.yaml
+  - network-policy.yaml
 images:
   - name: ringhold
     newTag: 0.11.0

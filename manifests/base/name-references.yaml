@@ -21,6 +21,8 @@ nameReference:
         path: spec/selector/app.kubernetes.io\/instance
       - kind: PodDisruptionBudget
         path: spec/selector/matchLabels/app.kubernetes.io\/instance
+      - kind: NetworkPolicy
+        path: spec/podSelector/matchLabels/app.kubernetes.io\/instance
   - kind: Service
     version: v1
     fieldSpecs:

@@ -27,6 +27,7 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: ringhold
+        ringhold/closed: "true" # for network-policy.yaml
     spec:
       serviceAccountName: ringhold
       automountServiceAccountToken: true # for the permissions in service-account.yaml
@@ -100,7 +101,9 @@ spec:
               value: $(PEERS_SERVICE)
             - name: RINGHOLD_HTTP_HOST_NAMES # of the clients' Service, which has the name of the StatefulSet
               value: $(STATEFUL_SET).$(POD_NAMESPACE),$(STATEFUL_SET).$(POD_NAMESPACE).svc.$(CLUSTER_DOMAIN)
-            - name: RINGHOLD_TOKEN # for `kubectl exec`, once the cluster has a user: docs/operate/kubernetes.md
+            - name: RINGHOLD_FIRST_USERS_DIR
+              value: /run/secrets/ringhold-users
+            - name: RINGHOLD_TOKEN # for `kubectl exec`
               valueFrom:
                 secretKeyRef:
                   name: ringhold-users
@@ -153,6 +156,9 @@ spec:
             - name: cluster-secret
               mountPath: /run/secrets/ringhold # a folder, so that the kubelet updates the file when the Secret changes
               readOnly: true
+            - name: users
+              mountPath: /run/secrets/ringhold-users
+              readOnly: true
       volumes:
         - name: scratch
           emptyDir:
@@ -162,6 +168,14 @@ spec:
           secret:
             secretName: ringhold-cluster-secret
             defaultMode: 0400
+        - name: users # the token of the first administrator; create it before the first start, too
+          secret:
+            secretName: ringhold-users
+            optional: true # a cluster that has users needs none, and a new one then serves only `kubectl exec`
+            defaultMode: 0400
+            items:
+              - key: admin
+                path: admin
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -54,6 +54,10 @@ extraEnv: [] # such as [{name: TZ, value: Europe/Paris}]
 # Settings of the nodes, such as {log_format: json, partitions: 64}: docs/reference/configuration.md.
 settings: {}
 
+# A tool that only renders the chart, such as Argo CD or `helm template`, can't keep the generated Secrets. It needs the
+# three values `existingSecret`, and `replicas`. Set this instead only if you apply the output of a single rendering.
+renderedOnce: false
+
 clusterSecret:
   existingSecret: "" # with the entry cluster-secret
 
@@ -65,7 +69,7 @@ tls: # can't be turned on or off while pods run
   extraHosts: [] # names and IP addresses by which clients reach the pods, besides those of the Services
 
 users:
-  enabled: true
+  enabled: true # otherwise only `kubectl exec` gets in, until you create a user or set settings.trust to everyone
   existingSecret: "" # with the tokens of the first users: the entry admin, and backup and metrics if you use these
 
 networkPolicy:

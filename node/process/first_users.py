@@ -20,13 +20,18 @@ RETRY_S = 0.25
 CHANGE_S_MAX = 5.0
 
 
-def read_first_users(folder: Path) -> ChangeAccessRequest:
-    """The change that creates, for each token file, a user with the permission of that name. Raises StartupError."""
+def read_first_users(folder: Path) -> ChangeAccessRequest | None:
+    """The change that creates, for each token file, a user with the permission of that name. Raises StartupError.
+
+    None for an empty directory, which is how Kubernetes mounts an optional Secret that does not exist.
+    """
     try:
         files = sorted(path for path in folder.iterdir() if not path.name.startswith("."))  # as the kubelet's own are
         tokens = {path.name: read_plain_utf8(path, FILE_BYTES_MAX).strip() for path in files}
     except OSError as error:
         raise StartupError(f"first_users_dir: {error.filename} can't be read: {error.strerror}") from error
+    if not tokens:
+        return None
     if Right.ADMIN not in tokens:
         raise StartupError(f"first_users_dir: {folder} needs the file admin, with the token of the administrator")
     if len(set(tokens.values())) < len(tokens):

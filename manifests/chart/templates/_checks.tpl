@@ -46,13 +46,32 @@
 {{- end -}}
 {{- end }}
 
+{{/*
+Refuses to generate Secrets where the present ones can't be looked up. Each rendering would replace them, and cut off
+the clients and every pod that restarts. A list is the one lookup that has a result even in a namespace yet to be made.
+*/}}
+{{- define "ringhold.checkLookups" -}}
+{{- $missing := list -}}
+{{- range $name, $isUsed := dict "clusterSecret" true "tls" .Values.tls.enabled "users" .Values.users.enabled -}}
+  {{- if and $isUsed (not (get $.Values $name).existingSecret) -}}
+    {{- $missing = append $missing (printf "%s.existingSecret" $name) -}}
+  {{- end -}}
+{{- end -}}
+{{- if and $missing (not .Values.renderedOnce) (not (lookup "v1" "Secret" .Release.Namespace "")) -}}
+  {{- $cause := "this rendering can't look up the cluster's Secrets, as in Argo CD or `helm template`, so each one would replace them" -}}
+  {{- $advice := "see docs/operate/kubernetes.md, \"Secrets and Argo CD\". To preview the chart, add --dry-run=server or --set renderedOnce=true" -}}
+  {{- fail (printf "%s. Supply your own with %s: %s" $cause (join ", " $missing) $advice) -}}
+{{- end -}}
+{{- end }}
+
 {{/* Not empty if the nodes admit remote clients without a token or a certificate. A test compares this with a node. */}}
 {{- define "ringhold.isOpen" -}}
-{{- $isOn := dict -}}
+{{- $values := dict -}}
 {{- range concat (include "ringhold.nodeVariables" . | fromYamlArray) (.Values.extraEnv | default list) -}}
-  {{- $_ := set $isOn .name (regexMatch "^(?i)(1|t|true|y|yes|on)$" (toString .value)) -}}
+  {{- $_ := set $values .name (toString .value) -}}
 {{- end -}}
-{{- if not (or $isOn.RINGHOLD_REQUIRE_USERS $isOn.RINGHOLD_TLS_CLIENT_AUTH) -}}
+{{- $needsCertificate := regexMatch "^(?i)(1|t|true|y|yes|on)$" (get $values "RINGHOLD_TLS_CLIENT_AUTH") -}}
+{{- if and (eq (get $values "RINGHOLD_TRUST") "everyone") (not .Values.users.enabled) (not $needsCertificate) -}}
 open
 {{- end -}}
 {{- end }}

@@ -13,6 +13,8 @@ metadata:
 data: {{- merge $present (index . 2) | toYaml | nindent 2 }}
 {{- end }}
 
+{{- include "ringhold.checkLookups" . }}
+
 {{- if not .Values.clusterSecret.existingSecret }}
 ---
 {{ include "ringhold.keptSecret" (list . (include "ringhold.clusterSecret" .) (dict "cluster-secret" (randAlphaNum 64 | b64enc))) }}

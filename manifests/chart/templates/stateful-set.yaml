@@ -1,4 +1,4 @@
-{{- /* manifests/base/stateful-set.yaml gives the reasons. Without TLS and users the two are equal, as a test checks. */}}
+{{- /* manifests/base/stateful-set.yaml gives the reasons. Without TLS and users it is the overlay `open`, as a test checks. */}}
 {{- define "ringhold.nodeVariables" -}}
 {{- $name := include "ringhold.name" . -}}
 - { name: STATEFUL_SET, value: {{ $name }} }
@@ -148,6 +148,7 @@ spec:
             {{- if gt (len $processes) 1 }}
             - --processes={{ len $processes }}
             {{- end }}
+            {{- /* With TLS but no users, the flag tells a node that an earlier release has served everyone. */}}
             {{- if not (and $tls $users) }}
             - --insecure
             {{- end }}

@@ -1,6 +1,5 @@
 # The base plus a load balancer for clients outside the Kubernetes cluster:
 # kubectl apply -k manifests/overlays/loadbalancer
-# Create a user first, or every client has full access: docs/operate/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -39,6 +39,13 @@ def test_unusable_files_are_named(tmp_path: Path, tokens: dict[str, str], proble
     assert ADMIN not in str(raised.value)
 
 
+def test_an_empty_directory_creates_nobody(tmp_path: Path) -> None:
+    """A missing one is a mistake."""
+    assert read_first_users(write_tokens(tmp_path, {})) is None
+    with pytest.raises(StartupError, match="can't be read"):
+        read_first_users(tmp_path / "missing")
+
+
 def test_users_are_created_only_in_a_cluster_without_any(tmp_path: Path) -> None:
     """Each has only its right. A restart with other files changes nothing."""
     folder = write_tokens(tmp_path / "users", {"admin": ADMIN, "metrics": METRICS})

@@ -62,7 +62,9 @@ class Namespace:
     def _node(self, pod: Pod, address: str, folder: Path) -> PodProcess:
         data = folder / pod.name
         create_cluster_secret(folder / SECRET_FILE)
+        (folder / "users").mkdir(exist_ok=True)  # as without the Secret; test_who_gets_in.py has the token
         mounted = {
+            "/run/secrets/ringhold-users": str(folder / "users"),
             "/run/secrets/ringhold-tls/node": str(folder / "tls" / pod.name),
             "/run/secrets/ringhold-tls": str(folder / "tls"),
             "/run/secrets/ringhold": str(folder),

@@ -98,7 +98,8 @@ def test_chart(tmp_path: Path) -> None:
         packed = {each.name.partition("/")[2]: archive.extractfile(each).read() for each in archive}
     files = {str(path.relative_to(folder)): path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     assert packed == files | {"Chart.yaml": packed["Chart.yaml"]}  # Helm formats this one
-    rendered = subprocess.check_output(["helm", "template", "ringhold", chart], cwd=tmp_path, text=True)
+    command = ["helm", "template", "ringhold", chart, "--set=renderedOnce=true"]
+    rendered = subprocess.check_output(command, cwd=tmp_path, text=True)
     assert set(re.findall(r'^ *(?:- )?image: "?([^"\s]+)', rendered, re.MULTILINE)) == {f"ringhold:{VERSION}"}
     assert "replicas: 3\n" in rendered
 

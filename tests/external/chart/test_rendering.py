@@ -10,6 +10,7 @@ from pathlib import Path
 import kubernetes_validate
 import pytest
 import yaml
+from support.container_access import CLIENTS, check_who_gets_in, container_in
 from support.kustomize import MANIFESTS, ROOT, Resource, render
 from support.node_certificates import files_of
 from support.pods import expand, of_kind, pod_of
@@ -39,6 +40,7 @@ from ringhold.ring.placement import partition_shortage
 CHART = MANIFESTS / "chart"
 GUIDE = ROOT / "docs" / "operate" / "kubernetes.md"
 PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
+ONCE = "--set=renderedOnce=true"
 FOLLOW = "backup.follow.enabled=true"
 EVERYTHING = (
     FOLLOW,
@@ -59,7 +61,7 @@ ADDITIONS = (
 
 
 def helm(*values: str, release: str = "ringhold") -> "subprocess.CompletedProcess[str]":
-    command = ["helm", "template", release, CHART, "--namespace=default", *(f"--set={each}" for each in values)]
+    command = ["helm", "template", release, CHART, "--namespace=default", ONCE, *(f"--set={each}" for each in values)]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -70,7 +72,7 @@ def chart(*values: str, release: str = "ringhold") -> list[Resource]:
 
 
 def notes(*values: str) -> str:
-    command = ["helm", "install", "ringhold", CHART, "--dry-run=client", "-o", "json"]
+    command = ["helm", "install", "ringhold", CHART, "--dry-run=client", ONCE, "-o", "json"]
     output = subprocess.check_output([*command, *(f"--set={each}" for each in values)])
     return " ".join(json.loads(output)["info"]["notes"].split())
 
@@ -89,15 +91,32 @@ def pod_specs(resources: list[Resource]) -> list[Resource]:
 
 
 def test_the_chart_is_the_base_with_more() -> None:
-    """Without its additions, each object is that of the Kustomize files, except for its labels and the pull policy."""
+    """Without its additions, each object is that of the overlay `open`, except for its labels and the pull policy."""
 
     def comparable(resources: list[Resource]) -> dict[tuple[str, str], Resource]:
         for spec in pod_specs(resources):
             spec["containers"][0].pop("imagePullPolicy", None)
+            spec["containers"][0]["env"].sort(key=lambda each: each["name"] == "RINGHOLD_TRUST")
         kept = [each for each in resources if each["kind"] not in ("Secret", "Pod")]
         return {(each["kind"], each.pop("metadata")["name"]): each for each in kept}
 
-    assert comparable(chart(*PLAIN)) == comparable(render(MANIFESTS / "base"))
+    assert comparable(chart(*PLAIN, "settings.trust=everyone")) == comparable(render(MANIFESTS / "overlays" / "open"))
+
+
+@pytest.mark.parametrize(
+    ("values", "missing"),
+    [
+        ((), "clusterSecret.existingSecret, tls.existingSecret, users.existingSecret"),
+        (PLAIN, "clusterSecret.existingSecret"),
+        ((*EXISTING, "tls.existingSecret="), "tls.existingSecret"),
+        ((*EXISTING, "users.existingSecret="), "users.existingSecret"),
+    ],
+)
+def test_a_tool_that_only_renders_gets_no_new_secrets(values: tuple[str, ...], missing: str) -> None:
+    """It is refused until it names its own, and then gets the same objects every time."""
+    assert f"Supply your own with {missing}:" in helm(*values, "renderedOnce=false").stderr
+    supplied = (*values, "renderedOnce=false", *(f"{name}=own" for name in missing.split(", ")))
+    assert chart(*supplied) == chart(*supplied)
 
 
 @pytest.mark.parametrize("values", [PLAIN, EVERYTHING, EXISTING], ids=["plain", "everything", "existing"])
@@ -143,6 +162,22 @@ def test_a_pod_gets_its_certificate_and_users(tmp_path: Path) -> None:
     assert [each.put_user.name for each in created if each.HasField("put_user")] == ["admin", "backup", "metrics"]
 
 
+@pytest.mark.parametrize("tls", ["true", "false"])
+@pytest.mark.parametrize(
+    ("values", "trusted"),
+    [
+        ("users.enabled=true", set()),
+        ("users.enabled=false", {"exec"}),
+        ("users.enabled=false,settings.trust=everyone", CLIENTS),
+    ],
+    ids=["users", "no users", "open"],
+)
+def test_who_gets_in(tmp_path: Path, values: str, trusted: set[str], tls: str) -> None:
+    """A real node with the settings of a pod serves strangers only if `trust` says so, with or without TLS."""
+    pod = pod_of(of_kind(chart(values, f"tls.enabled={tls}"), "StatefulSet")[0], 0)
+    check_who_gets_in(tmp_path, container_in(tmp_path, pod.arguments, pod.variables, has_token=not trusted), trusted)
+
+
 def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also large numbers, and those of a table."""
     resources = chart("settings.memory_bytes=536870912", "settings.engine=sqlite", r"settings.limits\.key_bytes_max=99")
@@ -151,7 +186,7 @@ def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setenv(name, value)
     config = node_config(pod.arguments)
     assert (config.memory_bytes, config.engine, config.limits.key_bytes_max) == (2**29, "sqlite", 99)
-    assert (config.is_exposed, config.needs_users) == (False, True)
+    assert (config.is_exposed, config.is_open_without_users) == (False, False)
 
 
 def test_each_process_has_its_ports(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -275,7 +310,7 @@ def test_the_values_of_earlier_releases_suffice(tmp_path, values, release, lacke
     copy = shutil.copytree(CHART, tmp_path / "chart")
     released = subprocess.check_output(["git", "-C", ROOT, "show", f"{release.commit}:manifests/chart/values.yaml"])
     (copy / "values.yaml").write_bytes(released)
-    rendered = subprocess.check_output(["helm", "template", "ringhold", copy, f"--set={values}"])
+    rendered = subprocess.check_output(["helm", "template", "ringhold", copy, ONCE, f"--set={values}"])
     resources = [each for each in yaml.safe_load_all(rendered) if each]
     assert pods(resources) == pods(chart(values, "terminationGracePeriodSeconds=3600", *lacked))
 
@@ -412,7 +447,7 @@ def test_the_values_of_the_manual_render(tmp_path: Path) -> None:
     assert len(examples) >= 4
     for example in examples:
         (tmp_path / "values.yaml").write_text(example)
-        subprocess.check_output(["helm", "template", "ringhold", CHART, "--values", tmp_path / "values.yaml"])
+        subprocess.check_output(["helm", "template", "ringhold", CHART, ONCE, "--values", tmp_path / "values.yaml"])
 
 
 def test_openshift_can_assign_the_user_and_the_groups() -> None:
@@ -469,12 +504,14 @@ def test_the_notes_warn_of_too_few_partitions(replicas: int | None, processes: i
     [
         ("users.enabled=true", False),
         ("tls.enabled=false", False),
-        ("users.enabled=false", True),
-        ("users.enabled=false,tls.enabled=false", True),
-        ("users.enabled=false,settings.tls_client_auth=true", False),
-        ("users.enabled=false,settings.tls_client_auth=false", True),
-        ("users.enabled=false,tls.enabled=false,settings.require_users=1", False),
-        ("users.enabled=false,extraEnv[0].name=RINGHOLD_REQUIRE_USERS,extraEnv[0].value=Yes", False),
+        ("settings.trust=everyone", False),
+        ("users.enabled=false", False),
+        ("users.enabled=false,tls.enabled=false", False),
+        ("users.enabled=false,settings.trust=host", False),
+        ("users.enabled=false,settings.trust=everyone", True),
+        ("users.enabled=false,settings.trust=everyone,settings.tls_client_auth=true", False),
+        ("users.enabled=false,settings.trust=everyone,settings.tls_client_auth=false", True),
+        ("users.enabled=false,extraEnv[0].name=RINGHOLD_TRUST,extraEnv[0].value=everyone", True),
     ],
 )
 def test_the_notes_warn_of_an_open_cluster(monkeypatch: pytest.MonkeyPatch, values: str, is_open: bool) -> None:
@@ -483,7 +520,7 @@ def test_the_notes_warn_of_an_open_cluster(monkeypatch: pytest.MonkeyPatch, valu
     for name, value in {**pod.variables, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}.items():
         monkeypatch.setenv(name, value)
     config = node_config(pod.arguments)
-    assert (config.needs_users or config.tls_client_auth) is not is_open
+    assert (config.is_open_without_users and config.first_users_dir is None) is is_open
     remedy = re.search(r"WARNING: .* full access.* upgrade ringhold .* --reuse-values --set (\S+)", notes(values))
     assert bool(remedy) is is_open
     if remedy:

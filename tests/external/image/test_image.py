@@ -155,12 +155,11 @@ def test_guide_in_order(host: DockerHost) -> None:
 
 
 def test_guide_for_development(host: DockerHost) -> None:
-    """The guide's first container is healthy, says that it is open, and serves the host but no other machine."""
+    """The guide's first container is healthy, and serves the host but no other machine."""
     *start, _ = commands_of("Start a development node")
     for command in start:
         host.enter(command)
     host.enter("ringhold set hello world")
-    assert OPEN_WARNING in host.enter("ringhold status")
     for port in (50051, 50052):
         assert host.remote.run("curl", f"http://{HOST}:{port}").returncode == CURL_CANNOT_CONNECT
 
@@ -205,14 +204,14 @@ def test_guide_for_other_machines(host: DockerHost) -> None:
     assert host.containers["node-1"].is_healthy()
 
 
-def test_tls_alone_is_open(host: DockerHost) -> None:
-    """Without RINGHOLD_INSECURE=false and a user, a remote client has full access, and the node says so."""
-    *start, _, _ = commands_of("Serve other machines")
-    for command in start:
-        host.enter(command.replace("-e RINGHOLD_INSECURE=false", ""))
-    assert call(host.remote, "set", "hello", "world").returncode == 0
-    for command in (["status"], ["doctor", "cluster"]):
-        assert OPEN_WARNING in call(host.remote, *command).stdout
+def test_the_image_is_closed(host: DockerHost) -> None:
+    """Without `trust`, even the host is refused, until it has followed the refusal."""
+    run, wait, _ = commands_of("Start a development node")
+    host.enter(run.replace("-e RINGHOLD_TRUST=host", ""))
+    host.enter(wait)
+    assert "docker exec" in host.enter("! ringhold set hello world --timeout 5 2>&1")
+    host.enter("docker exec dev ringhold user create root --role admin -o plain > root.token")
+    host.enter("ringhold set hello world --token-file root.token")
 
 
 def docker_headings() -> list[str]:

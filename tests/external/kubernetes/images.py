@@ -13,6 +13,7 @@ import shutil
 import stat
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 
 from external.kubernetes.places import REPOSITORY, STATE, image_folder
@@ -40,6 +41,17 @@ def check_out(commit: str) -> Path:
     return folder
 
 
+@cache
+def build_release(commit: str) -> Path:
+    """Returns the checkout of a release, whose image has a tag of its own: the working tree may have its version."""
+    checkout, tag = check_out(commit), f"release-{commit}"
+    build_image(checkout, tag)
+    for file, key in (("chart/Chart.yaml", "appVersion"), ("base/kustomization.yaml", "newTag")):
+        path = checkout / "manifests" / file
+        path.write_text(re.sub(f"{key}:.*", f"{key}: {tag}", path.read_text()))
+    return checkout
+
+
 def stages_of(dockerfile: Path) -> list[list[tuple[str, str]]]:
     """The instructions of each stage, with their arguments."""
     text = re.sub(r"^\s*#.*\n", "", dockerfile.read_text(), flags=re.MULTILINE).replace("\\\n", " ")
@@ -47,11 +59,11 @@ def stages_of(dockerfile: Path) -> list[list[tuple[str, str]]]:
     return [re.findall(r"^([A-Z]+) +(.*)", stage, re.MULTILINE) for stage in stages]
 
 
-def build_image(checkout: Path) -> str:
-    """Returns the name of the image, `ringhold:VERSION`, which the checkout's manifests use."""
+def build_image(checkout: Path, tag: str = "") -> str:
+    """Returns the name of the image, by default `ringhold:VERSION`, which the checkout's manifests use."""
     setup = configparser.ConfigParser()
     setup.read(checkout / "setup.cfg")
-    reference = f"ringhold:{setup['metadata']['version']}"
+    reference = f"ringhold:{tag or setup['metadata']['version']}"
     folder = image_folder(reference)
     builder, final = stages_of(checkout / "Dockerfile")
     sources = [name for kind, text in builder if kind == "COPY" for name in text.split()[:-1]]

@@ -73,6 +73,15 @@ class Namespace:
         secret = "--from-literal=cluster-secret=$(openssl rand -hex 32)"
         self.shell(f"kubectl create secret generic ringhold-cluster-secret {secret}")
 
+    def create_secrets(self) -> None:
+        """Those of the guide for Kustomize. The clients get the administrator's token."""
+        self.create_cluster_secret()
+        self.shell("kubectl create secret generic ringhold-users --from-literal=admin=$(openssl rand -hex 32)")
+        self.use_token()
+
+    def use_token(self) -> None:
+        self.client_options["token"] = self.secret("ringhold-users", "admin").decode()
+
     def secret(self, name: str, key: str) -> bytes:
         return base64.b64decode(self.plane.get(f"/api/v1/namespaces/{self.name}/secrets/{name}")["data"][key])
 

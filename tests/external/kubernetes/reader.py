@@ -143,7 +143,9 @@ def install_with_kustomize(reader, step):
     reader.run(SMALL_AND_QUICK)
     reader.run(without(step.script, "make image", "kind load"))
     reader.variables["OVERLAY"] = "manifests/base"
+    reader.store.use_token()
     reader.settle()
+    assert_refuses_strangers(reader.store)
 
 
 @scene("Connect an application")
@@ -170,19 +172,22 @@ def start_the_archiver(reader, step):
     wait_for_point(reader.store)
 
 
-@scene("Create the first user")
-def create_the_first_user(reader, step):
-    reader.run(step.script)
-    reader.store.client_options["token"] = (reader.store.folder / "root.token").read_text().strip()
-    reader.settle()
-    assert_refuses_strangers(reader.store)
+def without_forwarding(reader, step):
+    """The stand-in forwards no ports, so the commands go to the Service."""
+    return without(step.script, "kubectl port-forward").replace("127.0.0.1:", f"ringhold.{reader.store.name}:")
+
+
+@scene("Load test a release", "Load test with ghz")
+def load_test(reader, step):
+    output = reader.run(without_forwarding(reader, step))
+    assert re.findall(r"^ +\[(\w+)\] +(\d+) responses", output, re.MULTILINE) == [("OK", "2000")]
+    with reader.store.client() as client:
+        assert client.delete_range(prefix="load/") == 2000
 
 
 @scene("Connect from inside or outside Kubernetes")
 def connect(reader, step):
-    """The stand-in forwards no ports, so the command goes to the Service."""
-    script = without(step.script, "kubectl port-forward").replace("127.0.0.1:", f"ringhold.{reader.store.name}:")
-    output = reader.run(script)
+    output = reader.run(without_forwarding(reader, step))
     assert "Ada" in output
     assert "LoadBalancer" in output
 
@@ -193,12 +198,12 @@ def encrypt_connections(reader, step):
     store, certs = reader.store, reader.store.folder / "certs"
     reader.run(step.script, NAMESPACE=store.name)
     reader.variables["OVERLAY"] = "manifests/overlays/tls"
-    reader.run("ringhold certs create-user root")
+    reader.run("ringhold certs create-user admin")
 
     def tls_of(user):
         return Tls(ca_file=certs / "ca.crt", cert_file=certs / f"{user}.crt", key_file=certs / f"{user}.key")
 
-    store.client_options = {"tls": tls_of("root")}
+    store.client_options = {"tls": tls_of("admin")}
     reader.settle()
     with store.client() as client:
         assert client.get("user:1").value == b"Ada"

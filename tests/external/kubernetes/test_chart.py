@@ -116,7 +116,8 @@ def test_a_failed_backup_prunes_and_fails(store):
 def test_the_notes_close_an_open_cluster(new_namespace):
     """With TLS but without users, a stranger can write until the command in the notes has run."""
     store = new_namespace("open")
-    notes = store.shell("helm install ringhold manifests/chart --wait --set users.enabled=false,minReadySeconds=0")
+    values = "users.enabled=false,settings.trust=everyone,minReadySeconds=0"
+    notes = store.shell(f"helm install ringhold manifests/chart --wait --set {values}")
     store.shell("kubectl get configmap ringhold-ca -o 'jsonpath={.data.ca\\.crt}' >ca.crt")
     put = "curl -sS -o /dev/null -w '%{http_code}' --cacert ca.crt -X PUT -d Ada https://ringhold.open:50052/v1/kv/k"
     assert store.shell(put) == "200"

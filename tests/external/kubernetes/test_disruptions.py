@@ -42,7 +42,7 @@ def test_upgrade_from_an_earlier_release(store, image):
     """The runbook takes the image and the manifests of 0.1.0 to ours, and raises the feature level."""
     assert store.versions_and_level()[0] == {"0.1.0"}
     with store.writing():
-        store.shell(upgrade_runbook("Kustomize"), OVERLAY="manifests/base")
+        store.shell(upgrade_runbook("Kustomize"), OVERLAY="manifests/overlays/open")
         store.wait_for_nodes(3)
     assert store.versions_and_level() == ({image.partition(":")[2]}, FEATURE_LEVEL)
 

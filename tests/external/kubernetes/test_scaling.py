@@ -14,7 +14,7 @@ LEAVING = ("ringhold-3", "ringhold-4")
 @pytest.fixture(scope="module")
 def store(new_namespace):
     store = new_namespace("scaling")
-    store.create_cluster_secret()
+    store.create_secrets()
     store.shell("kubectl apply -k manifests/base")
     store.wait_for_nodes(3)
     return store

@@ -10,7 +10,7 @@ SEEDS = ("ringhold-0", "ringhold-1", "ringhold-2")
 @pytest.fixture(scope="module")
 def store(new_namespace):
     store = new_namespace("seeds")
-    store.create_cluster_secret()
+    store.create_secrets()
     return store
 
 

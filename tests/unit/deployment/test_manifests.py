@@ -108,7 +108,12 @@ def test_variables_of_the_arguments_are_set() -> None:
     """Each $(NAME) in the arguments is an environment variable of the pod. The others are settings of Ringhold."""
     used = set(re.findall(r"\$\((\w+)\)", " ".join(container()["args"])))
     names = {variable["name"] for variable in container()["env"]}
-    assert names - used == {"RINGHOLD_PEERS_SERVICE", "RINGHOLD_HTTP_HOST_NAMES", "RINGHOLD_TOKEN"}
+    assert names - used == {
+        "RINGHOLD_PEERS_SERVICE",
+        "RINGHOLD_HTTP_HOST_NAMES",
+        "RINGHOLD_FIRST_USERS_DIR",
+        "RINGHOLD_TOKEN",
+    }
     assert used == {name for name in names if not name.startswith("RINGHOLD_")}
     assert resource("StatefulSet")["spec"]["template"]["spec"]["enableServiceLinks"] is False
 

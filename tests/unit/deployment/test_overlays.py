@@ -15,6 +15,7 @@ from ringhold.node.shutdown.policy import parse_pod_name as set_and_ordinal
 pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 
 BASE, LOADBALANCER = MANIFESTS / "base", MANIFESTS / "overlays" / "loadbalancer"
+OPEN = MANIFESTS / "overlays" / "open"
 RED = [{"pairs": {"team": "red"}, "includeSelectors": True}]
 
 Overlay: TypeAlias = Callable[[Path], Path]
@@ -35,6 +36,7 @@ OVERLAYS: Mapping[str, Overlay] = {
     "base": lambda _: BASE,
     "loadbalancer": lambda _: LOADBALANCER,
     "tls": lambda _: MANIFESTS / "overlays" / "tls",
+    "open": lambda _: OPEN,
     "namespace": one(BASE, namespace="store"),
     "prefix": one(BASE, namePrefix="a-"),
     "all": one(LOADBALANCER, namePrefix="a-", nameSuffix="-z", namespace="store", labels=RED),
@@ -90,6 +92,7 @@ def test_clusters_are_separate(resources: Sequence[Resource]) -> None:
     selectors = [each["spec"]["selector"] for each in of_kind(resources, "Service")]
     for kind in ("StatefulSet", "PodDisruptionBudget"):
         selectors += [each["spec"]["selector"]["matchLabels"] for each in of_kind(resources, kind)]
+    selectors += [each["spec"]["podSelector"]["matchLabels"] for each in of_kind(resources, "NetworkPolicy")]
     for selector in selectors:
         found = {pod.name for pod in all_pods if selector.items() <= pod.labels.items()}
         assert found in [{pod.name for pod in pods} for pods in groups]
@@ -103,6 +106,17 @@ def test_pods_may_read_their_own_stateful_set(resources: Sequence[Resource]) -> 
         for ordinal, pod in enumerate(pods):
             assert set_and_ordinal(node_config(pod.arguments).name or "") == (name, ordinal)
             assert sets_that_may_be_read(resources, pod) == {name}
+
+
+def test_the_open_overlay_closes_nothing() -> None:
+    """It creates no user, and no policy selects its pods, not even one that is left from the base."""
+    opened = render(OPEN)
+    (pod, *_), policies = clusters(opened)[0], of_kind(render(LOADBALANCER), "NetworkPolicy")
+    assert (pod.variables["RINGHOLD_TRUST"], "RINGHOLD_FIRST_USERS_DIR" in pod.variables) == ("everyone", False)
+    assert of_kind(opened, "NetworkPolicy") == []
+    assert [each["spec"]["podSelector"]["matchLabels"].items() <= pod.labels.items() for each in policies] == [
+        False
+    ] * 2
 
 
 def test_a_container_mounts_only_its_own_key() -> None:
