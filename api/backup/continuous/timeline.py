@@ -125,7 +125,7 @@ class Timeline:
         bases = [each for each in state.bases if backup_id in (None, each.manifest.id)]
         if not bases:
             raise InvalidBackupOptions(f"the restore point {point.name} does not continue backup {backup_id}")
-        return sorted(bases, key=lambda each: each.has_lost_head or is_suspect(each, point))
+        return sorted(bases, key=lambda each: (not each.is_proven, each.has_lost_head or is_suspect(each, point)))
 
     def state_of(self, point: PointId) -> State:
         """The state of a restore point. Raises BackupDamaged if it is missing."""

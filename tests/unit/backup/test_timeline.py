@@ -332,7 +332,7 @@ def site(monkeypatch):
 @pytest.mark.parametrize("has_witnesses", [True, False])
 @pytest.mark.parametrize("partitions", [[0], [1], [0, 1]])
 def test_a_backup_of_an_abandoned_history_is_no_base(site, partitions, has_witnesses):
-    """Although markers, revisions and counts fit. Below feature level 4 that can't be known, so it is refused."""
+    """Although markers, revisions and counts fit. Below feature level 4 it is the base only if no other is left."""
     site.source.has_witnesses = has_witnesses
     copy = deepcopy(site.source.disks)
     for key in KEYS:
@@ -341,10 +341,10 @@ def test_a_backup_of_an_abandoned_history_is_no_base(site, partitions, has_witne
     for number in partitions:
         site.source.disks[number] = copy[number]
     site.point(*[min(disk.rows) for disk in copy] * 20)
-    with nullcontext() if has_witnesses else pytest.raises(backup.RestoreRefused, match="add --id"):
+    assert values_in(site.open_by_default()) == site.source.values()
+    assert site.destination().backup(site.first.base).remove(expired_s=float("inf"))
+    with pytest.raises(backup.BackupError, match=None if has_witnesses else "add --id"):
         site.open_by_default()
-    assert (site.restored() == site.source.values()) == has_witnesses
-    assert any(f"--id {site.first.base}" in each for each in site.notes) != has_witnesses
 
 
 @pytest.mark.parametrize("has_witnesses", [True, False])
