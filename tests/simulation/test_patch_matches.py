@@ -181,12 +181,13 @@ async def test_an_update_of_mongodb_is_refused_and_not_stored_as_a_field():
             (b'{"$set": {"n": 1}}', "themselves"),
             (b'{"n": 1, "\\u0024inc": {"a": 1}}', "edit add"),
             (b'{"a.b": 1}', "nested field"),
+            (b'{"b": {"$min": 2}}', "edit minimum"),
         ):
             for dry_run in (False, True):
                 with pytest.raises(InvalidRequest, match=remedy):
                     await finish(node, merging(merge, dry_run=dry_run))
-        assert await finish(node, merging(b'{"$set": null , "$ref": 1, "b": {"$min": 2}}')) == (1, {})
-        assert json.loads(await value_of(node, b"k")) == {"a": 1, "$ref": 1, "b": {"$min": 2}}
+        assert await finish(node, merging(b'{"$set": null , "$ref": 1, "b": {"c.d": 2}}')) == (1, {})
+        assert json.loads(await value_of(node, b"k")) == {"a": 1, "$ref": 1, "b": {"c.d": 2}}
 
 
 @virtual_time

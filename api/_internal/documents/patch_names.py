@@ -4,6 +4,7 @@ The gateway refuses such a patch unless its names are *literal*. So does the Pyt
 itself, and may talk to an earlier node. Other names with `$`, nested names with dots, and lists are data.
 """
 
+import json
 import re
 from typing import NamedTuple
 
@@ -39,10 +40,23 @@ class MisreadName(NamedTuple):
     is_removed: bool
 
     def refusal(self) -> InvalidRequest:
-        remedy = MONGODB_UPDATES.get(self.name, 'for a nested field, write {"a": {"b": 1}}')
+        remedy = MONGODB_UPDATES.get(self.name) or _path_remedy(self.name[:40].split("."))
         option = worded(python="literal_names", command="--literal-names")
         message = f"a patch is a JSON Merge Patch, and would take {self.name[:40]!a} for the name of one field"
         return InvalidRequest(Reason.PATCH_INVALID, f"{message}: {remedy}. If that is its name, pass {option}")
+
+
+def _path_remedy(names: list[str]) -> str:
+    """How to write what a dotted path means. A nested patch would replace a list by an object.
+
+    >>> _path_remedy(["a", "b"])
+    'for a nested field, write {"a": {"b": ...}}'
+    """
+    if any(each.isdigit() for each in names[1:]):
+        return "to change an element of a list, give the whole list"
+    return (
+        "for a nested field, write " + "".join(f"{{{json.dumps(each)}: " for each in names) + "..." + "}" * len(names)
+    )
 
 
 def may_have_misread_names(merge: bytes) -> bool:

@@ -7,7 +7,7 @@ import shlex
 import pytest
 from support.command_line import runner_for
 
-from ringhold import Client, RingholdWarning
+from ringhold import Client, InvalidRequest
 
 pytestmark = pytest.mark.long
 
@@ -24,16 +24,18 @@ ALL = "--prefix u/ --allow-scan"
 
 # The mistake, a part of the advice, the command that follows it, and a part of what that prints or stores.
 CASES = [
-    ("""patch u/1 '{"$set": {"name": null}}'""", "null to remove one, or use --add", "patch u/1 --add n=2", '"n":2'),
+    ("""patch u/1 '{"$inc": {"n": 2}}'""", "use --add", "patch u/1 --add n=2", '"n":2'),
+    ("""patch u/1 '{"a.b": 2}'""", "--literal-names", """patch u/1 '{"a.b": 2}' --literal-names""", '"a.b":2'),
+    ("count --index by_nobody", "--missing-ok", "count --index by_nobody --missing-ok", "0\n"),
     (
         """patch u/1 '{"address.geo.x": 2}'""",
-        'write {"address": {"geo": {"x": …}}}',
+        'write {"address": {"geo": {"x": ...}}}',
         """patch u/1 '{"address": {"geo": {"x": 2}}}'""",
         '"geo":{"x":2}',
     ),
     (
         """patch u/1 '{"tags.0": 2}'""",
-        "'tags'. To change an element of a list, give the whole list",
+        "to change an element of a list, give the whole list",
         """patch u/1 '{"tags": [2]}'""",
         '"tags":[2]',
     ),
@@ -95,9 +97,10 @@ def test_advice_is_one_line_without_python_and_following_it_works(ringhold, mist
     assert result in (b"stored " + ringhold("get u/1").out if changes_record else corrected.out).decode()
 
 
-def test_each_command_of_a_shell_shows_a_note_once_and_python_keeps_its_own_words(ringhold, shared_one):
-    patch = b'patch u/1 {"$set":{"a":1}}\n'
-    assert ringhold("shell", stdin=2 * patch).err.count("note: ") == 2
-    assert ringhold("txn -", stdin=b"\n" + 2 * patch).err.count("note: ") == 1
-    with Client(shared_one.grpc) as client, pytest.warns(RingholdWarning, match="None to remove one, or add="):
+def test_a_shell_and_a_transaction_have_the_words_of_commands_and_python_keeps_its_own_words(ringhold, shared_one):
+    query = f"query {{}} {ALL} --field name,ok\n".encode()
+    assert "note: " in ringhold("shell", stdin=query).err
+    assert "pass --literal-names" in ringhold("txn -", stdin=b'\npatch u/1 {"$set":{"a":1}}\n').err
+    assert ringhold("txn -", stdin=b'\npatch u/1 {"$set":{"a":1}} --literal-names\n').code == 0
+    with Client(shared_one.grpc) as client, pytest.raises(InvalidRequest, match="pass literal_names"):
         client.patch("u/1", {"$set": {"a": 1}})

@@ -278,6 +278,8 @@ def test_the_boxes_of_a_compound_index_take_numbers_without_a_type(served: Serve
     assert found(field1="1", field2="2") == ["1-2"]
     assert found(field1="1", **{"from": "3"}) == ["1-10"]
     assert "field 1 is empty" in browser.get("query", index="seat", field2="2").text
+    assert "'saet' is not declared and has no entries" in browser.get("query", index="saet").text
+    assert "not declared" not in browser.get("query", index="seat", field1="9").text
     served.client.drop_index("seat")
 
 

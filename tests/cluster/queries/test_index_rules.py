@@ -41,7 +41,7 @@ def test_what_python_writes_is_a_json_record_everywhere(client):
     relations = [("i", ">", 1), ("n", "!=", 1), ("s", ">", "a"), ("n", "<=", 1), ("i", ">", "a")]
     held = [client.transact().when(CompareField(key, *each)).commit().succeeded for each in relations]
     assert held == [True, True, True, False, False]
-    client.patch(key, {"e.mail": "b"})
+    client.patch(key, {"e.mail": "b"}, literal_names=True)
     assert client.get(key).value == rb'{"e.mail":"b","n":NaN,"i":Infinity,"s":"\ud83d"}'
     assert found(client, "b") == ["1"]
 

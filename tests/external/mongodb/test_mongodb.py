@@ -16,6 +16,7 @@ from bson import Decimal128
 from external.mongodb import generated
 from external.mongodb.generated import any_filter, as_bson
 from external.mongodb.server import running_mongodb
+from model.filters import as_meant
 from pymongo import ReturnDocument
 from pymongo.errors import WriteError
 
@@ -292,7 +293,7 @@ def test_changes_by_filter(client, mongodb, random):
         count = mongodb.changed.update_many(as_bson(drawn), {"$inc": {"number": 1}}).matched_count
         expected = {each.pop("_id"): comparable(each) for each in mongodb.changed.find({}, {"uuid": 0})}
         for view in views:
-            assert view.patch_matches(drawn, add={"number": 1}, allow_scan=True) == count, drawn
+            assert view.patch_matches(as_meant(filter_text(drawn)), add={"number": 1}, allow_scan=True) == count, drawn
             assert {int(each.key): loaded(each) for each in view.scan()} == expected, drawn
 
 
@@ -308,7 +309,9 @@ def test_first_changes(client, mongodb, random):
         update = {"$inc": {"number": DOCUMENTS}}
         options = {"sort": [("number", int(f"{sign}1"))], "return_document": ReturnDocument.AFTER}
         expected = mongodb.first.find_one_and_update(as_bson(drawn), update, {"uuid": 0}, **options)
-        found = view.query(drawn, order_by=f"{sign}number").patch_first(add={"number": DOCUMENTS})
+        found = view.query(as_meant(filter_text(drawn)), order_by=f"{sign}number").patch_first(
+            add={"number": DOCUMENTS}
+        )
         assert (found and (int(found.key), loaded(found))) == (expected and (expected.pop("_id"), comparable(expected)))
         changed += found is not None
     assert FIRST_CHANGES / 3 < changed < FIRST_CHANGES
