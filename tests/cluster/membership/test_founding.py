@@ -14,8 +14,10 @@ from functools import cache, partial
 from pathlib import Path
 
 import pytest
+from simulation.checkers.history import History
+from support.load import PAUSE_S, running_load
 from support.lost_disks import NO_BALLAST, stop
-from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
+from support.nodes import READY_TIMEOUT_S, NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from support.ports import free_ports
 from support.releases import RELEASE_0_11, Release
 
@@ -30,13 +32,15 @@ FIRST_STARTS = {
     "own_seed": "--seeds {http} --bootstrap-expect 1",
     "processes": "--processes 2",
     "own_processes": "--processes 2 --seeds {http},{second_http} --bootstrap-expect 1",
+    "local_directory": "",
     "last_release": "",
 }
 ADVICE = re.compile(r"with (--seeds \S+) \(or RINGHOLD_SEEDS\), and without --bootstrap-expect")
 
 
 def machine(folder: Path, name: str, port: int, *arguments: str) -> NodeProcess:
-    return NodeProcess(name, f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", folder / name, [*SMALL, *arguments])
+    flags = [*SMALL, "--host", name, *arguments]
+    return NodeProcess(name, f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", folder / name, flags)
 
 
 def follow_advice(node: NodeProcess, log: str) -> None:
@@ -91,6 +95,8 @@ def grow(folder: Path, first_start: str) -> GrownCluster:
     nodes, processes = [first, *others], 2 if "--processes" in flags else 1
     for node in nodes:
         node.release = RELEASE_0_11 if first_start == "last_release" else None
+    if first_start == "local_directory":
+        Client.local(first.data_dir).close()
     with running_nodes([first]), Client(first.grpc, timeout=60) as client:
         client.set("balance", "100")
         stop([first], signal.SIGINT)
@@ -112,18 +118,20 @@ def grow(folder: Path, first_start: str) -> GrownCluster:
 
 
 def roll_to_this_release(nodes: Sequence[NodeProcess], client: Client) -> None:
-    """The node without seeds says what it needs. The others serve meanwhile."""
-    for node in nodes:
-        assert node.terminate() == 0
-        node.release = None
-        if "--seeds" not in node.arguments:
+    """No call fails, although the node without seeds first refuses to start, and says what it needs."""
+    with running_load([node.grpc for node in nodes], History(), seed=0, pause_s=4 * PAUSE_S) as load:
+        for node in nodes:
+            assert node.terminate() == 0
+            node.release = None
+            if "--seeds" not in node.arguments:
+                node.start()
+                assert node.wait() == 1
+                follow_advice(node, node.output.splitlines()[-1])
+            load.wait_for(10, READY_TIMEOUT_S)
             node.start()
-            assert node.wait() == 1
-            follow_advice(node, node.output.splitlines()[-1])
-        client.set(f"without {node.name}", "written")
-        node.start()
-        node.wait_until_ready()
-        wait_for_members(client, len(nodes))
+            node.wait_until_ready()
+            wait_for_members(client, len(nodes))
+    assert not load.failures
 
 
 @pytest.fixture(scope="module")
@@ -192,6 +200,7 @@ def test_an_old_directory_stays_out_however_often_it_is_started(grown, tmp_path:
     shutil.rmtree(first.data_dir)
     (tmp_path / "alone").rename(first.data_dir)
     for are_peers_up in (False, False, False, True, False):
+        first = replace(first, process=None)  # the peers may have stopped it
         first.log.unlink(missing_ok=True)
         with running_nodes(others if are_peers_up else []), started(first):
             wait_until(partial(has_decided, first), "the first node serves, waits or has stopped")
@@ -231,6 +240,38 @@ def test_the_last_node_of_a_shrunken_cluster_says_how_it_serves_alone(grown, tmp
     first.arguments = first.arguments[:-2]
     with running_nodes([first]), Client(first.grpc, timeout=60) as client:
         assert client.get("balance").value == b"200"
+
+
+class DevNode(NodeProcess):
+    """The node of `ringhold dev --nodes 1`, which takes its settings only from the environment."""
+
+    @property
+    def command(self) -> list[str]:
+        port = self.grpc.rpartition(":")[2]
+        return ["dev", "--nodes", "1", "--base-port", port, "--data-dir", str(self.data_dir.parent)]
+
+
+@pytest.mark.exhaustive
+def test_a_single_dev_node_grows_with_the_variable_that_it_names(tmp_path: Path) -> None:
+    """With it, the node founds nothing after the loss of its directory."""
+    port, other_port = free_ports(4)[::2]
+    first = DevNode("node-1", f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}", tmp_path / "node-1")
+    first.environment = {"RINGHOLD_PARTITIONS": "2"}
+    joiner = machine(tmp_path, "b", other_port, "--seeds", first.http)
+    with started(first, joiner), Client(first.grpc, timeout=60) as client:
+        wait_for_log(first, "node-1 admits no other nodes")
+        assert first.terminate() == 0
+        first.environment = {"RINGHOLD_SEEDS": ADVICE.findall(first.output)[-1].split()[1]}
+        first.start()
+        joiner.wait_until_ready()
+        wait_for_members(client, 2)
+        assert first.terminate() == 0
+    shutil.rmtree(first.data_dir)
+    first.log.unlink()
+    with started(first):
+        wait_for_log(first, "bootstrap_waiting")
+        assert not try_calls(first)
+        assert first.terminate() == 0
 
 
 @pytest.mark.exhaustive
