@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import attrs
+import msgspec
 import pytest
 from model.cluster import client_of
 from model.known_edits import Case
@@ -107,6 +108,14 @@ def test_an_unmatched_object_in_place_of_one_with_unknown_fields_is_refused(anno
 )
 def test_a_certain_edit_runs_undisturbed(stored, change, admins):
     assert [each.get("admin") for each in updated(holding(list[User]), stored, change)] == admins
+
+
+def test_the_further_elements_of_a_struct_that_is_stored_as_an_array_are_unknown_fields():
+    point = msgspec.defstruct("Point", [("x", int)], array_like=True)
+    model = make_dataclass("Holder", [("it", point)])
+    assert updated(model, [1, "red"], copy.copy) == [1, "red"]
+    assert REFUSED in refusal_of(model, [1, "red"], lambda _: point(2))
+    assert updated(model, [1, "red"], lambda _: point(2), "allow") == [2]
 
 
 def test_an_object_of_another_class_is_no_copy():

@@ -73,7 +73,7 @@ def has_other_id(old: WrittenPart, identifiers: set[bytes | None]) -> bool:
 
 def is_of_same_kind(old: WrittenPart, new: WrittenPart) -> bool:
     """Objects are known by their classes. Lists and plain dictionaries have only their types and fields."""
-    if old.has_fields and new.model_class is not dict:
+    if old.is_model_object and dict not in (old.model_class, new.model_class):
         return issubclass(new.model_class, old.model_class)
     if old.is_object != new.is_object or new.has_fields:
         return False

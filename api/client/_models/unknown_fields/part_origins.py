@@ -180,7 +180,7 @@ class Matching:
 
 def may_continue(old: WrittenPart, new: WrittenPart) -> bool:
     """The unknown fields of one member of a union don't belong to another."""
-    return issubclass(new.model_class, old.model_class) or not (old.has_fields and new.has_fields)
+    return not (old.has_fields and new.has_fields) or issubclass(new.model_class, old.model_class)
 
 
 def only_ones(groups: Iterable[list[WrittenPart]]) -> list[WrittenPart]:

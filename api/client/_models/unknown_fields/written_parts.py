@@ -108,7 +108,7 @@ class WrittenPart:
     def is_model_object(self) -> bool:
         """Whether it is an object with a fixed set of fields, and so one that may have unknown fields."""
         if self.has_fields or not self.is_object:
-            return self.has_fields
+            return self.is_container and not self.is_list
         return not self.is_dictionary and (any(map(is_typeddict, self.types)) or bool(self.unknown_places()))
 
     @cached_property
