@@ -79,9 +79,13 @@ def _value_refusal(value: object) -> Exception | None:
         )
     if isinstance(value, timedelta):
         return TypeError("a timedelta would sort and compare as text: store its total_seconds()")
+    return _secret_refusal(value) or time_refusal(value)
+
+
+def _secret_refusal(value: object) -> TypeError | None:
     if hasattr(type(value), "get_secret_value"):
-        return TypeError("a secret would be stored as asterisks: store its get_secret_value(), or use a collection")
-    return time_refusal(value)
+        return TypeError("a secret would be stored as asterisks: store its get_secret_value(), or add a serializer")
+    return None
 
 
 def _key_refusal(value: object) -> TypeError | None:
@@ -94,7 +98,7 @@ def _key_refusal(value: object) -> TypeError | None:
 def _patch_refusal(value: object) -> Exception | None:
     if isinstance(value, Decimal) and value.is_nan():
         return ValueError("NaN has no form in JSON: use None for a missing value")
-    return time_refusal(value)
+    return _secret_refusal(value) or time_refusal(value)
 
 
 def _untyped_form(value: object) -> Any:
@@ -130,7 +134,8 @@ def _checked_form(value: object, refusal_of: Any, refusal_in_model: Any) -> Any:
 def _written_as_text(given: Any, stored: Any) -> Iterator[object]:
     """The parts of a pydantic model that its JSON has as strings, and its dicts, whose keys become strings."""
     if isinstance(stored, str):
-        yield given
+        is_revealed = hasattr(type(given), "get_secret_value") and stored != str(given)  # by a serializer for JSON
+        yield stored if is_revealed else given
     elif isinstance(given, dict) and isinstance(stored, dict):
         yield given
         for pair in zip(given.values(), stored.values(), strict=False):

@@ -17,6 +17,7 @@ from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PlainSerial
 from support.generated_models import REPEATED_HOUR, Card, Cash, Dog, Email, HighPoint, Pet, Point, Revealed, Twin
 
 from ringhold import Codec, InvalidRequest, ModelMismatch
+from ringhold.api._internal.documents.untyped_json import encode_patched, encode_untyped
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_patches import ModelPatch
 from ringhold.api.client._models.model_writes import ModelWriter
@@ -124,6 +125,14 @@ def test_a_codec_refuses_what_would_not_come_back(kind, value, problem):
 )
 def test_a_codec_stores_what_its_type_converts_as_it_is_given(kind, value, stored):
     assert Codec.json(kind).encode(value) == stored
+
+
+@pytest.mark.parametrize("encode", [encode_untyped, encode_patched])
+def test_plain_json_stores_a_secret_only_if_a_serializer_reveals_it(encode):
+    shown = Annotated[SecretStr, PlainSerializer(SecretStr.get_secret_value, when_used="json")]
+    assert encode({"login": holding(shown)(it="key")}) == b'{"login":{"it":"key"}}'
+    with pytest.raises(TypeError, match="asterisks"):
+        encode({"login": holding(SecretStr)(it="key")})
 
 
 @pytest.mark.parametrize("is_excluded", [False, True])
