@@ -119,9 +119,9 @@ async def test_without_walks_a_count_of_several_pages_is_refused():
     async with ranked_accounts() as accounts:
         with replaced("WALKS_LEVEL", 99):
             assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
-            with pytest.raises(Unsupported, match="below feature level 4"):
+            with pytest.raises(Unsupported, match="could miss or repeat a record"):
                 await accounts.count_matches("by_rank", Between(0), filter={"coins": 1})
-            with pytest.raises(Unsupported, match="below feature level 4"):
+            with pytest.raises(Unsupported, match="could miss or repeat a record"):
                 await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count()
 
 

@@ -17,7 +17,7 @@ from ringhold.node.reading.continued_counts import CountByKey
 pytestmark = pytest.mark.long
 
 JOBS = 36
-INEXACT = "below feature level 4"
+INEXACT = "could miss or repeat a record"
 WAYS = {
     "kept view": {},
     "sorting": {"KEPT_VIEWS_MAX": 0},

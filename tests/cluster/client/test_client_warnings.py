@@ -133,16 +133,18 @@ def test_a_request_id_without_an_anchor(client, write):
 
 @pytest.mark.parametrize("method", ["find", "count_matches"])
 def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
-    """A mere miss gets no warning, nor does a text that the index converts, or an index without entries yet."""
+    """A mere miss gets no warning, nor does a text that the index converts."""
     ask = getattr(client, method)
     client.set(PREFIX + "2", "{}", {"warned_year": "1927"})
     client.create_index("warned.age", prefix=PREFIX, fields=["age:number"])
-    assert not any([ask("warned", 2), ask("warned_year", "1928"), ask("warned.age", "5"), ask("unused so far", 1)])
-    mistakes = [("warned", "1", "by a string"), ("warned_year", 1927, "by a number"), ("warned.aeg", 0, "'warned.age'")]
+    assert not any([ask("warned", 2), ask("warned_year", "1928"), ask("warned.age", "5")])
+    mistakes = [("warned", "1", "by a string"), ("warned_year", 1927, "by a number")]
     for name, value, said in mistakes:
         with pytest.warns(RingholdWarning, match=said):
             assert not ask(name, value)
         assert not ask(name, value)
+    with pytest.raises(InvalidRequest, match=r"did you mean 'warned\.age'"):
+        bool(ask("warned.aeg", 0))
 
 
 @pytest.mark.parametrize("selection", [{"start": "1"}, {"value": Between("1", "5")}, {"value": AnyOf("1", "2")}])
