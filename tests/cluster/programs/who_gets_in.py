@@ -80,6 +80,9 @@ class Site:
         self.certificates = "" if self.tls == "plain" else str(self.folder / "certs")
         if self.certificates:
             certificates(Path(self.certificates), "node", "node-2", users=("alice",))
+        if self.way == "local":
+            subprocess.run([*RINGHOLD, "set", "a", "b", "--local", self.folder / "data"], check=True, stdout=2)
+            subprocess.run(["flock", self.folder / "data" / "node.lock", "true"], check=True)  # until its node stops
         for path in (self.folder, *self.folder.rglob("*")):
             os.chown(path, OWNER, OWNER)
 
@@ -89,9 +92,6 @@ class Site:
 
     def start_node(self) -> None:
         directory = str(self.folder / "data")
-        if self.way == "local":
-            subprocess.run([*self.as_owner, *RINGHOLD, "set", "a", "b", "--local", directory], check=True, stdout=2)
-            subprocess.run([*self.as_owner, "flock", f"{directory}/node.lock", "true"], check=True)  # until it stops
         # Only with a single address does grpcio's server know where a client has called.
         grpc_host = "127.0.0.1" if self.way == "aio" else "0.0.0.0"
         command = f"""serve --grpc {grpc_host}:{PORT} --http 0.0.0.0:{PORT + 1} --bootstrap-expect 1 --name node
