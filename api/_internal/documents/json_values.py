@@ -59,6 +59,13 @@ def dumped_model(value: Any) -> Any:
         raise
 
 
+def validated_model(kind: Any, value: object) -> Any:
+    """The inverse of `dumped_model`. A strict model accepts a date as a string only from JSON."""
+    if not hasattr(kind, "model_validate_json"):
+        raise TypeError(f"an object of type {kind} can't be decoded: use a Codec")
+    return kind.model_validate_json(json.dumps(value))
+
+
 def refuse_nat(value: Any) -> None:
     """Raises ValueError if a value has `pandas.NaT` in it. pydantic's own error does not name the cause."""
     for missing in missing_values_in(value):

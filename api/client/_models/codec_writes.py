@@ -8,9 +8,8 @@ from contextlib import suppress
 from typing import Any
 
 from ..._internal.documents.json_values import encode_json, to_json_types
-from .._core.value_codecs import OnLoss, decode_json
 from .model_objects import Path, converted_by_msgspec, differences
-from .model_writes import ModelWriter
+from .model_writes import ModelWriter, OnLoss
 from .models import is_model, mismatch
 from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 
@@ -18,7 +17,7 @@ from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 class CodecWriter(ModelWriter):
     """Encodes the values that `decode` reads as a `kind`. Raises ModelMismatch, and what `encode_json` raises."""
 
-    def __init__(self, kind: Any, on_loss: OnLoss, decode: Callable[[bytes], Any]) -> None:
+    def __init__(self, *, kind: Any, on_loss: OnLoss, decode: Callable[[bytes], Any]) -> None:
         super().__init__(kind, on_loss)
         self._decode = decode
 
@@ -61,6 +60,8 @@ class CodecWriter(ModelWriter):
         return text
 
 
-def with_stored_digits(stored: bytes, value: Any, given: Sequence[GivenObject]) -> bytes:
+def with_stored_digits(
+    stored: bytes, value: Any, given: Sequence[GivenObject], decode: Callable[[bytes], Any]
+) -> bytes:
     """The plain JSON of a value, in which unchanged numbers have the digits of the record. Raises ValueError."""
-    return LoadedRecord(stored=stored, load=decode_json, dump=encode_json, given=given).updated(value)
+    return LoadedRecord(stored=stored, load=decode, dump=encode_json, given=given).updated(value)

@@ -22,10 +22,9 @@ from msgspec import Raw
 from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
 
 from ..._internal.arguments import encodable_scalar, wrong_type
-from ..._internal.documents.json_values import dumped_model, refuse_nat
+from ..._internal.documents.json_values import dumped_model, refuse_nat, validated_model
 from ..._internal.values.paths import names_of
 from ...errors import format_key
-from .._core.value_codecs import validated_model
 
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
