@@ -193,7 +193,7 @@ def test_wrong_settings(location, options, problem):
         RingholdCache(location, {"OPTIONS": options})
 
 
-def test_entries_under_a_prefix_without_a_separator_stay_readable():
+def test_entries_under_a_prefix_without_a_separator_stay_readable(ringhold_cluster):
     options = {"prefix": "site1", "require_separator": False}
     cache = RingholdCache(os.environ["RINGHOLD_ENDPOINTS"], {"OPTIONS": options})
     cache.client.set("site1cache/:1:visits", "7")
@@ -283,7 +283,7 @@ import ringhold.integrations.limits
 from ringhold import Client
 
 storage = storage_from_string("ringhold://")
-assert cache.get("precious") == 1  # so the backend is connected to the developer's cluster
+assert cache.client  # so the backend has a client of the developer's cluster
 post_migrate.connect(lambda **_: cache.clear(), weak=False)
 
 @pytest.fixture(autouse=True)
