@@ -30,7 +30,8 @@ RINGHOLD = (sys.executable, "-m", "ringhold")
 def as_user(user: int) -> tuple[str, ...]:
     """The capability lets it read the interpreter and the tests, which may be in root's home directory."""
     reading = ("--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search")
-    return ("setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups", *reading)
+    in_access_checks = "--securebits=+no_setuid_fixup"  # otherwise `os.access` ignores capabilities
+    return ("setpriv", f"--reuid={user}", f"--regid={user}", "--clear-groups", *reading, in_access_checks)
 
 
 def start_program(prefix: Sequence[str], name: str, *arguments: str) -> "subprocess.Popen[str]":
