@@ -80,6 +80,8 @@ class IndexCheck:
         self, *, enforced: Sequence[DeclaredIndex], idle: Sequence[DeclaredIndex], new: Sequence[ArchivedIndex]
     ) -> None:
         self.unfit: dict[str, str] = {}
+        self.entered: set[str] = set()
+        """The indexes in which a record would have an entry."""
         self._idle_names = {each.name for each in idle}
         self._new_names = {each.name for each in new}
         self._names = self._new_names | {each.name for each in (*enforced, *idle)}
@@ -118,6 +120,8 @@ class IndexCheck:
                 self._unfit(name, key, str(error))
                 continue
             all_entries += entries
+            if entries:
+                self.entered.add(name)
             if not index.unique:
                 continue
             claims += len(entries)

@@ -124,8 +124,6 @@ class RestorePlanner:
         listed = call(client.list_indexes)
         declared = [each for each in listed if each.state != "DROPPING"]
         check_no_rebuild(declared, self._target)
-        if not is_resumed:
-            self._check_copies_stay_apart(declared)
         indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position, level)
         # An index that an earlier attempt has created is still new: it may give way to the records.
         own = [each for each in declared if each.name not in position.new_indexes]
@@ -148,6 +146,8 @@ class RestorePlanner:
             survey = self._survey(chain, selection, position, index_check, contested)
         if self._target and not survey.total:  # with --overwrite a misspelt prefix would only delete
             raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
+        if self._to_prefix and not is_resumed:
+            self._check_copies_stay_apart([each for each in declared if each.name in index_check.entered])
         unfit = {each.name: index_check.unfit[each.name] for each in indexes if each.name in index_check.unfit}
         for name, reason in unfit.items():
             self._events.note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")
@@ -225,9 +225,9 @@ class RestorePlanner:
                 doubt = f"this backup may lack records: it was made during the restore of {other.describe()}"
                 refuse_unless_named(doubt, manifest.created_ms, self._events.note, is_named=is_named)
 
-    def _check_copies_stay_apart(self, declared: Sequence[DeclaredIndex]) -> None:
-        for index in declared if self._to_prefix else ():
-            if self._to_prefix.startswith(index.prefix) and self._prefix.startswith(index.prefix):
+    def _check_copies_stay_apart(self, with_copies: Sequence[DeclaredIndex]) -> None:
+        for index in with_copies:
+            if self._prefix.startswith(index.prefix):
                 raise RestoreRefused(
                     f"the queries of index {index.name!r} would find the copies beside the originals. Choose a "
                     "--to-prefix that the index does not cover, or restore into another cluster"

@@ -364,6 +364,14 @@ def test_options_that_would_do_harm_change_nothing(client, destination, restore)
     assert list(client.scan()) == before
 
 
+def test_copies_are_kept_out_of_the_index_of_the_originals(client, destination, restore):
+    """They may lie within its prefix if they would get no entry."""
+    client.create_index("n", prefix="r/", fields=["n"], filter={"n": {"$lt": 10}})
+    backup.create_backup(client, destination)
+    restore("--prefix", "r/0", "--to-prefix", "r/old/", code=1, says="would find the copies")
+    assert restore("--prefix", "r/1", "--to-prefix", "r/old/")["records"] == 10
+
+
 def test_elapsed_time_counts_against_ttls_also_after_a_resume(client, destination, restore, run, before_batch):
     hour_ms = 3_600_000
     records = [
