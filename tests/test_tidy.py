@@ -444,6 +444,8 @@ def test_imported_distributions_are_required() -> None:
 
 
 INTERNALS = {
+    "api/bulk/workbook_reader.py": "openpyxl",
+    "api/bulk/xlsx.py": "openpyxl",
     "api/cli/program.py": "typer",
     "api/client/_models/models.py": "pydantic",
     "api/client/_models/model_encodings.py": "pydantic",

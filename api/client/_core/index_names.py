@@ -41,8 +41,8 @@ class AcceptedNames:
 def missing_index(name: str, declared: Iterable[str], remedy: str) -> InvalidRequest:
     """The error for a missing name.
 
-    >>> print(missing_index("by_mial", ["by_mail"], "Pass missing_ok=True"))
-    index 'by_mial' is not declared and has no entries; did you mean 'by_mail'? Pass missing_ok=True
+    >>> missing_index("by_mial", ["by_mail"], "Pass missing_ok=True").message
+    "index 'by_mial' is not declared and has no entries; did you mean 'by_mail'? Pass missing_ok=True"
     """
     from difflib import get_close_matches  # imported late, for a faster start
 

@@ -127,7 +127,7 @@ def test_a_patch_for_the_cluster_validates_copies(kind):
 )
 def test_a_validator_within_a_model_without_one_gets_copies(person):
     people = [{"home": {"town": "Rome"}}]
-    assert patch_of(create_model("Holder", it=list[person]), {"it": people}).for_cluster()
+    assert patch_of(create_model("Holder", it=list[person]), {"it": people}).created(b"k")
     assert people == [{"home": {"town": "Rome"}}]
 
 

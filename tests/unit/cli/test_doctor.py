@@ -27,7 +27,8 @@ def ringhold(monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixtur
 def problems(ringhold: RunCommand, folder: Path, *flags: str) -> list[tuple[str, str]]:
     """The levels and checks of the findings that the settings cause. Each has advice, and the exit code fits."""
     grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
-    usual = ("--data-dir", str(folder), "--grpc", grpc, "--http", http, "--disk-reserve-bytes", "0")
+    defaults = {"--data-dir": str(folder), "--grpc": grpc, "--http": http, "--disk-reserve-bytes": "0"}
+    usual = [word for flag, value in defaults.items() if flag not in flags for word in (flag, value)]
     ended = ringhold("doctor", "node", *usual, *flags, "-o", "json")
     report = json.loads(ended.out)
     found = [each for each in report["findings"] if each["level"] != "ok"]
@@ -88,7 +89,9 @@ def test_certificates_are_checked(ringhold: RunCommand, tmp_path: Path) -> None:
     flags = ["--cluster", CLUSTER, *(word for flag, name in files.items() for word in (flag, str(folder / name)))]
     assert ("failure", "certificate") not in problems(ringhold, tmp_path, *flags, "--name", "a")
     assert problems(ringhold, tmp_path, *flags, "--name", "b") == [("failure", "certificate")]
-    assert problems(ringhold, tmp_path, *flags, "--tls-key-file", str(folder / "b.key")) == [("failure", "certificate")]
+    assert problems(ringhold, tmp_path, *[each.replace("a.key", "b.key") for each in flags]) == [
+        ("failure", "certificate")
+    ]
 
 
 @pytest.mark.parametrize(("hard", "level"), [(3_900, "warning"), (4_000, "ok")])
