@@ -191,6 +191,7 @@ class StoredSource(QuerySource):
     _key_prefix = b""
     _decoded: Callable[[Record], Record[Any]] | None = None
     _check_aggregate: Callable[..., None] | None = None
+    _check_merge: Callable[[object], None] | None = None
 
     def __init__(
         self,
@@ -218,12 +219,18 @@ class StoredSource(QuerySource):
         pages.begin(page_token)
 
     def for_view(
-        self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]], check_aggregate: Callable[..., None]
+        self,
+        key_prefix: bytes,
+        decoded: Callable[[Record], Record[Any]],
+        *,
+        check_aggregate: Callable[..., None],
+        check_merge: Callable[[object], None],
     ) -> Self:
         """Makes an unread source report keys without `key_prefix`, and records as `decoded` returns them."""
         self._key_prefix = key_prefix
         self._decoded = decoded
         self._check_aggregate = check_aggregate
+        self._check_merge = check_merge
         self.convert = lambda match: decoded(match.record)
         return self
 
@@ -241,11 +248,15 @@ class StoredSource(QuerySource):
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
         from .match_patches import patch_matches
 
+        if self._check_merge is not None:
+            self._check_merge(changes)
         given = self._with_selection(options)
         given["prefix"] = self._criteria.prefix.removeprefix(self._key_prefix)
         return patch_matches(self._client, self._criteria.filter, changes, given, self._key_prefix)
 
     def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        if self._check_merge is not None:
+            self._check_merge(changes)
         order_by = self.request.order_by
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options["skip_locked"])
         edits = {

@@ -21,7 +21,7 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, OnErrorO
 from support.virtual_time import virtual_time
 from typing_extensions import TypedDict
 
-from ringhold import Codec, ConditionNotMet, MigrationFailed, ModelMismatch, PartlyPatched, Set
+from ringhold import Codec, ConditionNotMet, MigrationFailed, ModelMismatch, PartlyPatched, Patch, Set
 from ringhold.api.client._models.model_loading import load_model
 from ringhold.api.client._models.model_patches import ModelPatch
 from ringhold.api.client._models.model_writes import ModelWriter
@@ -583,10 +583,38 @@ async def test_every_edit_of_a_record_keeps_its_unknown_fields_or_is_refused():
             with pytest.raises((ModelMismatch, MigrationFailed, PartlyPatched)):
                 await write([eve])
             assert (await documents.get("1")).value == stored | {"users": [BOB]}
-        with pytest.raises(ModelMismatch, match="replaces a list without reading it"):
-            await view.patch("1", {"users": [eve]})
         with pytest.raises(ModelMismatch, match=REFUSED):
             await teams.patch("1", {"lead": User(**BOB)}, remove={"users": [User(**BOB)]})
+
+
+@pytest.mark.long
+@virtual_time
+async def test_no_patch_of_a_view_erases_unknown_fields_or_passes_them_on():
+    async with client_of() as client:
+        view = client.namespace("t/").with_codec(Codec.json(Team))
+        documents = view.with_codec("json")
+        stored, eve = {"users": [ANN], "lead": ANN}, User(**EVE)
+        await documents.set("1", stored)
+        everything = view.query({}, allow_scan=True)
+        for patch in (
+            partial(view.patch, "1"),
+            partial(view.patch_matches, {}, allow_scan=True),
+            everything.patch,
+            everything.patch_first,
+            lambda merge: view.batch([Patch("1", merge)]),
+            lambda merge: view.transaction(lambda txn: txn.patch("1", merge)),
+        ):
+            with pytest.raises(ModelMismatch, match="replaces a list without reading it"):
+                await patch({"users": [eve]})
+            with pytest.raises(ModelMismatch, match="give them as a dict"):
+                await patch({"lead": eve})
+            await patch({"lead": {"name": ANN["name"]}})
+            assert (await documents.get("1")).value == stored
+        allowing = view.with_codec(Codec.json(Team, on_loss="allow"))
+        with pytest.raises(ModelMismatch, match="would inherit"):
+            await allowing.patch("1", {"users": [eve], "lead": eve})
+        await allowing.patch("1", {"users": [eve]})
+        assert (await view.get("1")).value.users == [eve]
 
 
 @pytest.mark.long
