@@ -4,6 +4,7 @@ Unlike a collection, a view names fields as they are stored, and the nodes alone
 only adds the conversions that the type implies, and raises ModelMismatch where none gives the order of the values.
 """
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import make_dataclass
@@ -25,6 +26,8 @@ from .model_filters import text_of
 from .model_indexes import NUMBERS
 from .model_operands import BOUNDS
 from .models import MODELS_CACHED_MAX, ModelMismatch
+
+OFFSET = re.compile(r":[0-9.]+(?:Z|([+-][0-9]{2}):?([0-9]{2})?)$")
 
 
 @lru_cache(MODELS_CACHED_MAX)
@@ -99,8 +102,20 @@ def _operand(field: FieldDescriptor | None, given: Any) -> Any:
     if conversion is Conversion.NUMBER and isinstance(given, (str, *NUMBERS)) and not isinstance(given, bool):
         return {"$numberDecimal": str(given)}
     if conversion is Conversion.DATETIME and isinstance(given, str):
-        return {"$date": given}
+        return _time_operand(given)
     return given
+
+
+def _time_operand(text: str) -> dict[str, str]:
+    """Compares stored times without an offset with the clock time of the text. Without a zone, none would match.
+
+    >>> _time_operand("2026-01-31T12:00+01")
+    {'$date': '2026-01-31T12:00+01', '$zone': '+01:00'}
+    """
+    if (offset := OFFSET.search(text)) is None:
+        return {"$date": text}
+    hours, minutes = offset.groups()
+    return {"$date": text, "$zone": f"{hours}:{minutes or '00'}" if hours else "UTC"}
 
 
 def _unconverted(kind: Any, text: str) -> FieldDescriptor | None:

@@ -64,6 +64,22 @@ async def test_orders_filters_and_extremes_follow_the_values(model):
         assert await sales.query({"price": {"$not": {"$gt": 10}, "$gt": 0}}).delete() == 1
 
 
+@pytest.mark.long
+@virtual_time
+async def test_a_string_with_an_offset_also_finds_stored_times_without_one():
+    async with client_of() as client:
+        sales = client.namespace("sale/").with_codec(Codec.json(Sale))
+        await sales.set_many({str(n): Sale(PRICES[0], NOON.replace(hour=11 + n, tzinfo=None)) for n in range(3)})
+        for offset in ("Z", ".000Z", "+02:00", "-0530", "+01"):
+            later = {"$gte": f"2026-01-01T12:00:00{offset}"}
+            assert await keys_of(sales.scan(filter={"at": later})) == b"12"
+            assert await keys_of(sales.scan(filter={"at": {"$not": later}})) == b"0"
+        assert await keys_of(sales.scan(filter={"at": {"$gte": "2026-01-01"}})) == b"012"
+        await sales.set_many({str(n): Sale(PRICES[0], TIMES[n]) for n in range(3)})
+        await sales.create_index("by_time", fields=["at:datetime"])
+        assert await keys_of(sales.query({"at": {"$gte": "2026-01-01T14:00:00+02:00"}}, order_by="at")) == b"12"
+
+
 @pytest.mark.parametrize(
     ("kind", "given", "expected"),
     [
