@@ -87,7 +87,8 @@ class CollectionIndexes:
         if check_records and self._indexes:
             # This comes before the build, so that a refusal changes nothing and the next call repeats it.
             names = [each.definition.name for each in self._indexes.values()]
-            will_build = wait and not all(each in existing and existing[each].state == "READY" for each in names)
+            built = ("READY", "UNKNOWN")  # a partition that is silent for a moment is no reason to read all records
+            will_build = wait and not all(each in existing and existing[each].state in built for each in names)
             if not self._check_old_records(self._indexes.values(), listing, timeout):
                 with suppress(AccessDenied):  # a user may have permissions for a part of the records only
                     self._check_records(existing, None if will_build else SAMPLE_RECORDS, timeout)
@@ -245,20 +246,26 @@ class CollectionIndexes:
         self, indexes: Iterable[ModelIndex], listing: IndexListing, timeout: Duration | None
     ) -> bool:
         """Checks all records if an index may read old ones differently from the model, and returns whether it has."""
-        for index in indexes:
-            found = listing.indexes.get(index.definition.name)
-            if found is None or not index.may_misread_old_records(found, listing.latest_rules):
-                continue
-            subject = ("old records", found.id, index.definition)
-            if subject not in self._sender.check_history.passed:
-                self._check_records(listing.indexes, None, timeout)
-                warn_application(
-                    f"{index.difference_from(found)}. Each client therefore reads all records to check it, which is "
-                    f"slow. When no client with another model is left, {REBUILD}"
-                )
-                self._sender.check_history.note_passed(subject)
-                return True
-        return False
+        history = self._sender.check_history
+        differences = {
+            ("old records", found.id, index.definition): index.difference_from(found)
+            for index in indexes
+            if (found := listing.indexes.get(index.definition.name))
+            and index.may_misread_old_records(found, listing.latest_rules)
+        }
+        if not (unchecked := [each for each in differences if each not in history.passed]):
+            return False
+        try:
+            self._check_records(listing.indexes, None, timeout)
+        except AccessDenied:  # a user may have permissions for a part of the records only
+            return False
+        for subject in unchecked:
+            warn_application(
+                f"{differences[subject]}. Each client therefore reads all records to check it, which is slow. When no "
+                f"client with another model is left, {REBUILD}"
+            )
+            history.note_passed(subject)
+        return True
 
     def _check_records(
         self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None

@@ -395,6 +395,11 @@ def test_a_user_may_have_one_shard(tmp_path):
             assert orders.shard("ann").count() == 1
             with pytest.raises(AccessDenied):
                 orders.shard("ann}/2").get("1")
+            # Its indexes have another default, which only a user who may read all records can check against them.
+            newer = make_dataclass("Order", [("total", int, 1)], bases=(Order,))
+            orders = client.collection(newer, prefix="orders/", index_prefix="orders.", shard_key="customer")
+            assert keys(orders.shard("ann").find("customer", ("ann", 5))) == []
+            orders.ensure_indexes()
 
 
 async def test_the_asynchronous_client_has_shards(shared_one, orders):
