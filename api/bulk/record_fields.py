@@ -8,12 +8,12 @@ import io
 import re
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 import msgspec
 
-from .._internal.documents.json_forms import indexes_json, parse_record, record_json
+from .._internal.documents.json_forms import expiry_text, indexes_json, parse_record, record_json
 from .._internal.escaping import UNSAFE, escaped_json
 from ..client import Record
 from ..errors import InvalidRequest
@@ -49,17 +49,14 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class ExportPage(NamedTuple):
-    """Records, and the time since 1970 from which their TTLs count. That is unknown for a stopped replica."""
+    """Records, and the time since 1970 from which their TTLs count."""
 
     records: Sequence[Record]
-    read_at_ms: int | None
+    read_at_ms: int
 
     def expiry_of(self, record: Record) -> str | None:
         """The field `expires_at` of a record."""
-        if not record.ttl_s or self.read_at_ms is None:
-            return None
-        moment = EPOCH + timedelta(milliseconds=self.read_at_ms + round(record.ttl_s * 1000))
-        return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        return expiry_text(record.ttl_s, self.read_at_ms) if record.ttl_s else None
 
 
 def json_lines(page: ExportPage) -> bytes:

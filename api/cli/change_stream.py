@@ -13,7 +13,7 @@ from ..client._transport.contexts import FILE_BYTES_MAX, read_text
 from ..errors import TRANSIENT_ERRORS, Reason
 from .errors import CommandFailed, print_note
 from .output import OutputFormat, json_line, printable, tab_separated, write_stdout
-from .views.records import record_fields
+from .views.records import undated_record_fields
 
 RETRY_PAUSE_S = 0.1
 SAVE_INTERVAL_S = 1.0
@@ -71,7 +71,9 @@ def change_line(form: OutputFormat, change: Change, token: bytes) -> bytes:
             return f"{change.kind:6} {printable(change.key)}{value} (version {change.version}{before})\n".encode()
         case OutputFormat.JSON:
             fields = {"kind": change.kind, "key": change.key, "partition": change.partition, "version": change.version}
-            records = {name: record_fields(each) for name, each in (("record", record), ("previous", previous)) if each}
+            records = {
+                name: undated_record_fields(each) for name, each in (("record", record), ("previous", previous)) if each
+            }
             return json_line({**fields, **records, "token": token_text(token) or None})
         case _:
             values = [record.value if record else b"", *([previous.value] if previous else [])]

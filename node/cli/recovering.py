@@ -4,6 +4,7 @@ import asyncio
 import os
 import secrets
 import sys
+import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -152,7 +153,8 @@ def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
         damaged += 1
         typer.echo(f"the record of {key!r} is damaged", err=True)
 
-    pages = (ExportPage([record], read_at_ms=None) for record in salvaged_records(node.engine, group, report))
+    now_ms = time.time_ns() // 1_000_000  # log time has stood still since the replica stopped
+    pages = (ExportPage([record], now_ms) for record in salvaged_records(node.engine, group, report))
     try:
         write_stream(pages, encoding_of(Format.JSONL, "-"), sys.stdout.buffer)
         sys.stdout.buffer.flush()

@@ -7,7 +7,7 @@ import base64
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
 from typing import Any, TypeAlias
@@ -79,6 +79,16 @@ def record_json(
     if ttl_s:
         fields["ttl_s"] = ttl_s
     return fields
+
+
+def expiry_text(ttl_s: float, read_at_ms: int) -> str:
+    """The field `expires_at` of a record that had this TTL at a time since 1970.
+
+    >>> expiry_text(1.5, 60_000)
+    '1970-01-01T00:01:01.500Z'
+    """
+    moment = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=read_at_ms + round(ttl_s * 1000))
+    return moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def parse_record(fields: Mapping[str, Any]) -> tuple[bytes, bytes, dict[str, list[bytes]], float | None]:

@@ -1,12 +1,13 @@
 """Formats records and lists of them. See docs/reference/cli.md."""
 
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from ..._internal.documents.json_forms import found_value_json, index_value_json, record_json
+from ..._internal.documents.json_forms import expiry_text, found_value_json, index_value_json, record_json
 from ..._internal.documents.json_layout import indented, readable_json
 from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
 from ..._internal.slicing import finished
@@ -115,6 +116,12 @@ def record_plain(found: "Record | bytes") -> bytes:
 
 
 def record_fields(record: "Record") -> Json:
+    """A record that was just read. It says when it expires, so that a later import does not revive it."""
+    fields = undated_record_fields(record)
+    return {**fields, "expires_at": expiry_text(record.ttl_s, time.time_ns() // 1_000_000)} if record.ttl_s else fields
+
+
+def undated_record_fields(record: "Record") -> Json:
     return record_json(record.key, record.value, record.indexes, record.ttl_s, (record.version, record.create_version))
 
 

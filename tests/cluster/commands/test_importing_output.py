@@ -1,14 +1,17 @@
 """`import` reads the records that other commands print, and says what to do about their other output."""
 
 import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.command_line import RunCommand, runner_for
 from support.nodes import node_processes, running_nodes
 
 from ringhold import Client, Set
+from ringhold.api.bulk import loading
 
 pytestmark = pytest.mark.long
 
@@ -59,6 +62,16 @@ def test_printed_records_are_restored(ringhold: RunCommand, client: Client, comm
     ended = ringhold("import", "-", stdin=printed.out)
     assert (printed.code, ended.code, ended.err) == (0, 0, "")
     assert contents(client) == before[:count]
+
+
+@pytest.mark.parametrize("command", ["get k0", "scan --limit 1", "find tag x --values --limit 1"])
+def test_a_printed_record_is_not_revived(ringhold: RunCommand, client: Client, command: str, monkeypatch) -> None:
+    """Two hours pass before the import."""
+    printed = ringhold(*command.split(), "-o", "json")
+    client.delete_range(whole_cluster=True)
+    monkeypatch.setattr(loading, "time", SimpleNamespace(time=lambda: time.time() + 7_200))
+    ended = ringhold("import", "-", "-o", "json", stdin=printed.out)
+    assert (ended.code, json.loads(ended.out)["expired"], contents(client)) == (0, 1, [])
 
 
 def test_a_later_page_is_restored(ringhold: RunCommand, client: Client) -> None:

@@ -39,6 +39,7 @@ def test_the_records_of_an_only_copy_outlive_its_vote(tmp_path, capsys):
         printed = capsys.readouterr()
         assert "the record of b'damaged' is damaged" in printed.err
         assert "only a part" not in printed.err
+        assert printed.out.count('"expires_at"') == 1
         with write_to(folder / "engine", "sqlite") as (_, batch):
             batch.delete(keyspace.row_key(GROUP, b"damaged"))
         assert main(["recover", "salvage", "--data-dir", str(folder), "--partition", "0"]) == 1
