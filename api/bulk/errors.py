@@ -14,15 +14,21 @@ class InvalidOptions(BulkError, ValueError):
     """The options don't fit each other, the file or its checkpoint. Nothing was stored or exported."""
 
 
-class ImportCounts(NamedTuple):
-    """What became of the rows of a file. Of the `stored` rows, `replaced` were overwritten by a later row.
-
-    `expired` rows of an export were left out. There are `bad_lines` only in the counts of an `ImportStopped`.
-    """
+class _Items(NamedTuple):
+    """The tuple items of ImportCounts, which applications unpack."""
 
     stored: int
     replaced: int
     bad_lines: int
+
+
+class ImportCounts(_Items):
+    """What became of the rows of a file. Of the `stored` rows, `replaced` were overwritten by a later row.
+
+    There are `bad_lines` only in the counts of an `ImportStopped`. `expired` rows of an export were left out. As in
+    `os.stat_result`, that attribute is not an item of the tuple.
+    """
+
     expired: int = 0
 
 

@@ -223,7 +223,8 @@ class ImportRun:
                 end = self._load(records if self._layout.number_rows else keys.observe(records), stop)
             self._change_checkpoint(CheckpointFile.remove)
             replaced, problem = self._count_repeats(keys)
-        counts = ImportCounts(end.stored, min(end.stored, replaced), end.bad_lines, end.expired)
+        counts = ImportCounts(end.stored, min(end.stored, replaced), end.bad_lines)
+        counts.expired = end.expired
         problems = [problem] if problem and not allow_repeated_keys else []
         if end.bad_lines or problems:
             raise self._incomplete(counts, problems)

@@ -158,7 +158,7 @@ def import_file(
 
 
 def show_counts(options: ClientOptions, counts: bulk.ImportCounts) -> None:
-    stored, replaced, bad, expired = counts
+    (stored, replaced, bad), expired = counts, counts.expired
     rows = f"{stored} rows as " if replaced else ""
     records = count_text(stored - replaced, "record") if stored else "0 records"
     sentence = f"imported {rows}{records}, {count_text(bad, 'bad line') if bad else '0 bad lines'}"

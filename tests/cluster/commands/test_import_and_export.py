@@ -170,7 +170,8 @@ def test_an_import_does_not_revive_an_expired_record(client: Client, monkeypatch
     export_file(client, file := io.BytesIO(), consistent=consistent)
     client.delete_range(start="a", end="z")
     monkeypatch.setattr(loading, "time", SimpleNamespace(time=lambda: time.time() + 3_600))
-    assert import_file(client, io.BytesIO(file.getvalue())) == (2, 0, 0, 1)
+    counts = import_file(client, io.BytesIO(file.getvalue()))
+    assert (counts, counts.expired) == ((2, 0, 0), 1)
     assert [(each.key, each.ttl_s and round(each.ttl_s / 600)) for each in client.scan()] == [
         (b"session", 6),
         (b"user", None),
