@@ -16,7 +16,7 @@ from .._internal.documents.json_forms import index_value_json
 from ..limits import MIB
 from .headers import check_required, column_names, warn_of_repeated_names
 from .layout import TEXT, FileLayout
-from .parquet_cells import int96_cells
+from .parquet_cells import has_infinity, int96_cells
 from .parquet_sizes import rows_per_read
 from .record_fields import ENCODER, ExportPage, exported_record
 from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError, quoted_names
@@ -80,10 +80,15 @@ def write_parquet(batches: BinaryIO, target: BinaryIO) -> None:
         writer.close()
 
 
-def parquet_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row]:
+def parquet_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Row | BadRow]:
     """The rows of any schema, as JSON. Raises RowError."""
     for number, fields in parquet_fields(source, layout, warnings, int96_cells):
-        yield Row(number, fields, ENCODER.encode(fields))
+        value = ENCODER.encode(fields)  # it writes an infinity as null
+        if b"null" in value and (names := [name for name, cell in fields.items() if has_infinity(cell)]):
+            advice = "write the file with null in its place, or with that column cast to text"
+            yield BadRow(number, f"column {quoted_names(names[:1])} has an infinity, which JSON lacks: {advice}")
+        else:
+            yield Row(number, fields, value)
 
 
 def exported_parquet_records(

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from datetime import UTC, tzinfo
 from decimal import Decimal
 from itertools import accumulate, pairwise
-from math import isfinite
+from math import isfinite, isnan
 from typing import Any
 from uuid import UUID
 
@@ -105,9 +105,9 @@ def zone_of(kind: Any) -> tzinfo | None:
 def scalar_cells(array: Any) -> list[Any]:
     kind = array.type
     if types.is_float64(kind):
-        return converted(array, finite)
+        return converted(array, without_nan)
     if types.is_float32(kind):  # Arrow writes the fewest digits that give the same float
-        return converted(array.cast(pa.string()), lambda text: finite(float(text)))
+        return converted(array.cast(pa.string()), lambda text: without_nan(float(text)))
     if types.is_float16(kind):
         return converted(array.cast(pa.float64()), half_float)
     if types.is_decimal(kind):
@@ -117,12 +117,21 @@ def scalar_cells(array: Any) -> list[Any]:
     return array.to_pylist()  # type: ignore[no-any-return]
 
 
-def finite(number: float) -> float | None:
-    return number if isfinite(number) else None
+def without_nan(number: float) -> float | None:
+    """NaN is how pandas and others write a missing number."""
+    return None if isnan(number) else number
+
+
+def has_infinity(cell: Any) -> bool:
+    if isinstance(cell, float):
+        return not isfinite(cell)
+    return isinstance(cell, list | dict) and any(map(has_infinity, cell.values() if isinstance(cell, dict) else cell))
 
 
 def half_float(number: float) -> float | None:
     """The number with the fewest digits that is the same in 16 bits."""
+    if not isfinite(number):
+        return without_nan(number)
     for digits in range(1, 6):
         short = float(f"{number:.{digits}g}")
         if abs(short) <= HALF_FLOAT_MAX and HALF_FLOAT.pack(short) == HALF_FLOAT.pack(number):

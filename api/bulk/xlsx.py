@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing
 from copy import copy
 from datetime import date, datetime, time, timedelta
 from itertools import count, islice, repeat
-from math import isfinite
+from math import isfinite, isinf
 from typing import Any, BinaryIO
 
 from openpyxl.utils.exceptions import InvalidFileException
@@ -181,7 +181,7 @@ def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[Shee
             values = [None if cell.value is None else cell_value(cell, warnings) for cell in cells]
             while values and (values[-1] is None or (isinstance(values[-1], str) and not values[-1].strip())):
                 values.pop()
-            problem = uncalculated_problem(cells, written) or date_problem(cells)
+            problem = uncalculated_problem(cells, written) or lost_number_problem(cells)
             if values or problem:
                 yield number, values, problem
 
@@ -193,9 +193,11 @@ def uncalculated_problem(cells: Sequence[Any], written: Sequence[Any]) -> str:
     return ""
 
 
-def date_problem(cells: Sequence[Any]) -> str:
-    """openpyxl replaces a number that is too large for its date format by an error, so that it would be lost."""
+def lost_number_problem(cells: Sequence[Any]) -> str:
+    """JSON has no infinity, and openpyxl replaces a number that is too large for its date format by an error."""
     for cell in cells:
+        if isinstance(cell.value, float) and isinf(cell.value):
+            return f"the cell {cell.coordinate} has an infinity, which JSON lacks: empty it, or make it text"
         if cell.data_type == "e" and cell.value == "#VALUE!" and cell._style_id in cell.parent.parent._date_formats:  # noqa: SLF001
             return f"the cell {cell.coordinate} has the format of a date, but no valid date: correct it or its format"
     return ""

@@ -229,7 +229,8 @@ def assert_at_any_depth(column: pa.Array, cell: object, **options: object) -> No
         (-1_500, pa.duration("ms"), "-PT1.5S"),
         (19.99, pa.float32(), 19.99),
         (0.1, pa.float16(), 0.1),
-        (float("inf"), pa.float32(), None),
+        (float("nan"), pa.float32(), None),
+        (float("nan"), pa.float16(), None),
         (2**64 - 1, pa.uint64(), 2**64 - 1),
         (Decimal(0), pa.decimal128(38, 18), "0"),
         (Decimal("1E-8"), pa.decimal256(50, 8), "0.00000001"),
@@ -259,6 +260,16 @@ def test_the_int96_times_of_spark(number: int, unit: str, cell: str) -> None:
     """They have both nanoseconds and years that 64 bits of nanoseconds can't hold."""
     column = pa.array([number], pa.timestamp(unit))
     assert_at_any_depth(column, cell, use_deprecated_int96_timestamps=True, store_schema=False)
+
+
+@pytest.mark.parametrize("kind", [pa.float16(), pa.float32(), pa.float64()], ids=str)
+def test_an_infinity_in_parquet_is_a_bad_line(kind: pa.DataType) -> None:
+    """At any depth. Null would say that the number is missing."""
+    numbers = pa.array([float("inf"), float("-inf"), None], kind)
+    nested = pa.ListArray.from_arrays([0, 1, 2, 3], pa.StructArray.from_arrays([numbers], ["s"]))
+    for column in (numbers, nested):
+        rows, _ = read_table(parquet_of(pa.table({"id": [1, 2, 3], "x": column})), FileLayout(Format.PARQUET, ["id"]))
+        assert ["column 'x' has an infinity" in row for row in rows] == [True, True, False]
 
 
 def test_paths_and_repeated_names_in_parquet() -> None:

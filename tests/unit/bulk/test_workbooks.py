@@ -60,6 +60,12 @@ def test_the_built_in_formats_of_east_asia_and_thailand(code: int, serial: float
     assert read_table(content, XLSX) == ([{"id": 1, "n": value}], "")
 
 
+def test_an_infinity_is_a_bad_line() -> None:
+    """Null would say that the number is missing."""
+    content = repacked(workbook({"S": [["id", "n"], [1, 77]]}), lambda _, text: text.replace(b">77<", b">1E999<"))
+    assert read_table(content, XLSX)[0][0].startswith("the cell B2 has an infinity")
+
+
 def test_a_number_that_is_too_large_for_its_date_format_is_a_bad_line() -> None:
     """It is not replaced by the text of an error."""
     content = workbook({"S": [["id", "n"], [1, 20260131]]}, {"B2": "yyyy-mm-dd"})
