@@ -368,7 +368,7 @@ def records_of(
                     yield with_output_advice(row, layout) if number == 1 else row
                 else:
                     yield table.record_of(row, number) if layout.is_table else exported(row)
-        table.check_at_end()
+        table.warn_at_end()
     except FieldMissing as error:
         if not layout.is_table:
             raise RowError(f"{error}; {NOT_AN_EXPORT}") from error

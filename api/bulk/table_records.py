@@ -57,7 +57,6 @@ class IndexState:
     """One `--index`, and what its values so far say about mistakes."""
 
     field: IndexedField
-    has_field: bool = False
     has_values: bool = False
     has_words: bool = False
 
@@ -119,8 +118,8 @@ class TableRecords:
         if not self._is_sheet:
             self._extended_json.examine(row, number)
 
-    def check_at_end(self) -> None:
-        """Add the warnings that depend on all rows. Raises RowError if none of them has a field to index."""
+    def warn_at_end(self) -> None:
+        """Add the warnings that depend on all rows."""
         if (row := self._last_row) is None:
             if self._lacks_keys:
                 self._warnings.add("keys", f"no row has a key; {NUMBERING_ADVICE}")
@@ -135,11 +134,8 @@ class TableRecords:
         self._extended_json.report(self._warnings)
         for index in self._indexes:
             argument, path, _ = index.field
-            if not (index.has_values or index.has_field):
-                problem = f"no row has the field {path!r}{similar_name_text(path, row.fields)}"
-                raise RowError(f"{problem}: correct --index {argument}, or leave it out")
             if not index.has_values:
-                text = f"no row has a value for {path!r}, so it is not indexed"
+                text = f"no row has a value for {path!r}{similar_name_text(path, row.fields)}, so it is not indexed"
             elif argument == path and not index.has_words:  # no type was given
                 text = (
                     f"the numbers in {path!r} are indexed as text, in which 100 is before 25; for ranges use "
@@ -188,7 +184,6 @@ class TableRecords:
             path, kind, content = argument, None, row.fields[argument]
         else:
             content = field_at(row.fields, path)
-        index.has_field = index.has_field or content is not None or has_null_at(row.fields, path)
         if kind is None and isinstance(content, str):
             value = self._text_value(row, path, content, index)
             return path, [value] if value or not self._is_sheet else []
@@ -284,17 +279,6 @@ def field_at(content: object, path: str) -> Any:
         if (value := field_at(content.get(path[:end]), path[end + 1 :])) is not None:
             return value
     return None
-
-
-def has_null_at(fields: Mapping[str, Any], path: str) -> bool:
-    """Whether a row without a value at the path has the field all the same, or has nothing where the path leads in."""
-    parent, _, name = path.rpartition(".")
-    if path in fields or not parent:
-        return path in fields
-    content = field_at(fields, parent)
-    if not content:
-        return has_null_at(fields, parent)
-    return any(isinstance(item, Mapping) and name in item for item in items_of(content))
 
 
 def unwrapped_id(content: Any) -> Any:

@@ -11,7 +11,7 @@ from support.exports import imported, read_table
 
 from ringhold.api.bulk.formats import Format
 from ringhold.api.bulk.layout import FileLayout
-from ringhold.api.bulk.rows import BadRow, NewRecord, RowError
+from ringhold.api.bulk.rows import BadRow, NewRecord
 from ringhold.api.client import encode_index_value
 
 
@@ -149,6 +149,7 @@ def test_a_value_of_another_type_is_a_bad_line(kind: str, content: Any, options:
         ("id,n\n1,9.5", "n:text", ""),
         ("id,n\n1,75001\n2,01234", "n", ""),
         ("id;n\n1;1.234\n2;0.5", "n:number", ""),
+        ('{"id": 1, "city": "Rome"}', "citty", "no row has a value for 'citty' (did you mean 'city'?)"),
         ('{"id": 1, "city": null}', "city", "no row has a value for 'city'"),
         ('{"id": 1, "n": "a"}\n{"id": 2}', "n", ""),
         ('{"id": 2.0, "n": "a"}', "n", "line 1: the key field 'id' has 2.0, read as 2"),
@@ -166,13 +167,6 @@ def test_a_number_is_indexed_as_text_only_on_request() -> None:
     """Otherwise a query for the number would miss it."""
     assert "write --index n:number, or n:text" in record({"id": 1, "n": 9.5}, "n").problem
     assert record({"id": 1, "n": 9.5}, "n:text").indexes == {"n": [b"9.5"]}
-
-
-@pytest.mark.parametrize("index", ["citty", "home.citty", "city.name"])
-def test_an_index_on_a_field_that_no_row_has_is_refused(index: str) -> None:
-    """It would find nothing."""
-    with pytest.raises(RowError, match=f"no row has the field '{index}'"):
-        record({"id": 1, "city": "Rome", "home": {"city": "Rome"}}, index)
 
 
 def test_trimming() -> None:
