@@ -69,7 +69,7 @@ class CsvTable:
         self._delimiter = COMMA
         self._rows_without_header = ""  # the first lines of such a file, which show whether its cells are padded
 
-    def rows(self) -> Iterator[Row | BadRow]:
+    def rows(self, on_delimiter: Callable[[str], object] = lambda _delimiter: None) -> Iterator[Row | BadRow]:
         """The rows of the table. Raises RowError if the required fields are missing or the delimiter is ambiguous."""
         # The limit is global, and the application may need a higher one. CsvLines enforces ours.
         csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
@@ -84,6 +84,7 @@ class CsvTable:
         else:
             split = choose_split([self._split(sample, each) for each in DELIMITERS], self._layout, is_tsv=self._is_tsv)
         self._delimiter = split.delimiter
+        on_delimiter(split.delimiter)
         line, header = self._read_header(chain(sample, lines), self._warnings)
         if self._layout.columns:
             self._rows_without_header = "".join(sample)

@@ -361,7 +361,7 @@ def records_of(
         exported = (
             exported_csv_record if layout.form is Format.CSV else lambda row: exported_record(row.line, row.fields)
         )
-        with rows_of(source, layout, warnings) as rows:
+        with rows_of(source, layout, warnings, table.columns.note_delimiter) as rows:
             # A bad row has a number too, so that mending it changes no other key.
             for number, row in enumerate(table.columns.surveyed(rows), 1):
                 if isinstance(row, BadRow):
@@ -390,7 +390,9 @@ def with_output_advice(first: BadRow, layout: FileLayout) -> BadRow:
 
 
 @contextmanager
-def rows_of(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Iterator[Iterator[Row | BadRow]]:
+def rows_of(
+    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings, on_delimiter: Callable[[str], object]
+) -> Iterator[Iterator[Row | BadRow]]:
     match layout.form:
         case Format.JSONL | Format.JSON:
             with TextLines(source, layout.encoding) as lines:
@@ -398,7 +400,7 @@ def rows_of(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> I
         case Format.CSV:
             with TextLines(source, layout.encoding) as lines:
                 file_name = str(getattr(source, "name", ""))
-                yield CsvTable(lines=lines, layout=layout, warnings=warnings, file_name=file_name).rows()
+                yield CsvTable(lines=lines, layout=layout, warnings=warnings, file_name=file_name).rows(on_delimiter)
         case Format.PARQUET:
             from .parquet import parquet_rows
 

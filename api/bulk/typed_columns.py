@@ -41,6 +41,7 @@ PLAIN_NUMBERS = {
 """The inferred numbers, by decimal mark. Small floats are printed as 1.5e-05; other exponents may be codes, as 1E5."""
 
 MAYBE_THOUSANDS = re.compile(r"[-+]?[1-9][0-9]{0,2}\.[0-9]{3}")
+BELOW_THOUSAND = re.compile(r"-?[1-9][0-9]{0,2}")
 LIKE_A_NUMBER = re.compile(r"\W{0,3}\d[\d.,'\u2019\s]*+(?:[eE][-+]?\d++)?\W{0,3}")
 """What a person would call a number, also with a currency, a percent sign or brackets."""
 
@@ -59,7 +60,13 @@ class TypedColumns:
         self._inferred: set[str] = set()
         self._with_thousands_commas: set[str] = set()
         self._with_fractions: set[str] = set()  # the columns in which a dot was surely a decimal point
+        self._with_thousands_points: set[str] = set()
+        self._has_semicolons = False
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
+
+    def note_delimiter(self, delimiter: str) -> None:
+        """Spreadsheets write semicolons in the countries where the comma is the decimal mark."""
+        self._has_semicolons = delimiter == ";"
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
         """Pass the rows on, and use the first ones to infer types, or to warn about columns that look numeric."""
@@ -90,7 +97,9 @@ class TypedColumns:
         return "." if self._layout.decimal_point or name in self._with_thousands_commas else None
 
     def check_point(self, name: str, text: str) -> None:
-        """Raises UnfitCell if the point in a number may separate thousands, as all others in its column so far."""
+        """Raises UnfitCell if the file suggests that a point separates thousands, and no cell has disproved it."""
+        if not (self._has_semicolons or name in self._with_thousands_points):
+            return
         if "." not in text or name in self._with_fractions or self.decimal_mark(name):
             return
         if MAYBE_THOUSANDS.fullmatch(text):
@@ -136,6 +145,7 @@ class TypedColumns:
         columns = self._cells_by_column([row for row in sample if isinstance(row, Row)])
         self._with_thousands_commas = {name for name, cells in columns.items() if commas_separate_thousands(cells)}
         self._with_fractions |= {name for name, cells in columns.items() if any(map(is_surely_fraction, cells))}
+        self._with_thousands_points = {name for name, cells in columns.items() if suggest_thousands(cells)}
         self._infer_or_warn(columns)
         yield from held
 
@@ -221,3 +231,9 @@ class TypedColumns:
 
 def is_surely_fraction(text: str) -> bool:
     return "." in text and bool(JSON_NUMBER.fullmatch(text)) and not MAYBE_THOUSANDS.fullmatch(text)
+
+
+def suggest_thousands(cells: Cells) -> bool:
+    """Whether a column has numbers like both 66.740 and 812. A program that writes a final zero would write 812.000."""
+    has_final_zero = any(MAYBE_THOUSANDS.fullmatch(text) and text.endswith("0") for text in cells)
+    return has_final_zero and any(map(BELOW_THOUSAND.fullmatch, cells))

@@ -97,8 +97,16 @@ def test_an_option_or_another_cell_shows_what_a_point_is(later, options, stored)
 
 
 @pytest.mark.parametrize("option", ["types", "indexes"])
-def test_a_point_that_may_separate_thousands_is_a_bad_line(option):
-    [row, _], _ = read("id;x\na;66.740\nb;812\n", **{option: ["x:number"]})
+@pytest.mark.parametrize("prices", [("1.500", "66.740"), ("1.459",), ("1.125", "2"), ("1.500", "0")])
+def test_prices_with_three_decimals_are_fractions(option, prices):
+    text, as_number = "id,x\n" + "".join(f"k{price},{price}\n" for price in prices), {option: ["x:number"]}
+    assert read(text, **as_number) == read(text, **as_number, decimal_point=True)
+
+
+@pytest.mark.parametrize("option", ["types", "indexes"])
+@pytest.mark.parametrize("text", ["id;x\na;66.740\nb;52.500\n", "id,x\na,66.740\nb,812\n"])
+def test_a_point_that_may_separate_thousands_is_a_bad_line(option, text):
+    [row, _], _ = read(text, **{option: ["x:number"]})
     assert row.problem.endswith("for 66.740 add --decimal-point, and for 66740 add --decimal-comma")
 
 
