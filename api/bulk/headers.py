@@ -19,6 +19,8 @@ COLUMNS_MAX = 16_384
 
 NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][-0-9.,/: TZ]*")
 
+SIGN_OF_DATA = re.compile(r"\d|@|://")
+
 MISSING_VALUES = ("", "-", "?", "na", "n/a", "#n/a", "nan", "null", "none", "nil", "\\n", "unknown", "missing")
 """What a column of numbers has in place of one, in lower case."""
 
@@ -69,21 +71,52 @@ def needs_evidence(header: Sequence[str], layout: FileLayout) -> bool:
 
 
 def check_is_header(line: int, header: Sequence[str], rows: Sequence[Sequence[str]], layout: FileLayout) -> None:
-    """Raises RowError unless the `rows` below show that the header is not one of them.
-
-    They do if none of its names is a number or a date, and one is a word above a column that has nothing else.
-    """
+    """Raises RowError if the header looks like one of the `rows` below it, or like a title above the real one."""
     missing = {*MISSING_VALUES, *map(str.lower, layout.nulls)}
-    words = [at for at, name in enumerate(header) if any(map(str.isalpha, name)) and name.lower() not in missing]
-    if not any(map(NUMBER_OR_DATE.fullmatch, header)):
-        for at in words:
-            cells = [row[at].strip() for row in rows if at < len(row) and row[at].strip().lower() not in missing]
-            if cells and all(map(NUMBER_OR_DATE.fullmatch, cells)):
-                return
-    raise RowError(
-        f"line {line} may be the header or a row ({quoted_names(header)}): add --header-line with the number of the "
-        "header's line, or --columns with the names if the file has none"
+    if is_above_numbers(header, rows, missing):
+        return
+    stripped = ([cell.strip() for cell in row] for row in rows)
+    others = [row for row in stripped if row != list(header)]  # concatenated files repeat their header
+    has_value = any(is_like_cells(name, column_of(others, at), missing) for at, name in enumerate(header) if name)
+    if has_value or (others and is_above_numbers(others[0], others[1:], missing)):
+        raise RowError(
+            f"line {line} may be the header or a row ({quoted_names(header)}): add --header-line with the number of "
+            "the header's line, or --columns with the names if the file has none"
+        )
+
+
+def is_above_numbers(names: Sequence[str], rows: Sequence[Sequence[str]], missing: set[str]) -> bool:
+    """Whether no name is a number or a date, and one is a word above a column that has nothing else."""
+    words = [at for at, name in enumerate(names) if any(map(str.isalpha, name)) and name.lower() not in missing]
+    return not any(map(NUMBER_OR_DATE.fullmatch, names)) and any(
+        are_numbers(column_of(rows, at), missing) for at in words
     )
+
+
+def is_like_cells(name: str, cells: Sequence[str], missing: set[str]) -> bool:
+    """Whether a name looks like a value of its column.
+
+    >>> [is_like_cells(name, ["B-17", "red"], set()) for name in ("2026", "red", "AX-5", "code", "code2")]
+    [True, True, True, False, False]
+    """
+    if NUMBER_OR_DATE.fullmatch(name) or name in cells:
+        return True
+    if name.lower() in missing:
+        return are_numbers(cells, missing)
+    return bool(SIGN_OF_DATA.search(name)) and shape_of(name) in map(shape_of, cells)
+
+
+def shape_of(text: str) -> str:
+    return re.sub(r"\d+", "0", re.sub(r"[^\W\d]+", "a", text))
+
+
+def are_numbers(cells: Sequence[str], missing: set[str]) -> bool:
+    present = [cell for cell in cells if cell.lower() not in missing]
+    return bool(present) and all(map(NUMBER_OR_DATE.fullmatch, present))
+
+
+def column_of(rows: Sequence[Sequence[str]], at: int) -> list[str]:
+    return [row[at].strip() for row in rows if at < len(row)]
 
 
 def are_column_numbers(keys: Sequence[str], width: int) -> bool:

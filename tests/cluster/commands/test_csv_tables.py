@@ -148,7 +148,7 @@ def test_the_error_for_a_missing_key_names_the_option(run, key, form, text):
 
 
 def test_a_file_without_a_header_is_refused(client, run):
-    words, rows = ("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/"), b"Ann,Ulm\nBob,Rom\n"
+    words, rows = ("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/"), b"Ann,31\nBob,45\n"
     refused = run(*words, stdin=rows)
     assert (refused.code, "may be the header or a row" in refused.err, stored(client)) == (1, True, {})
     assert (run(*words, "--header-line", "1", stdin=rows).code, len(stored(client))) == (0, 1)

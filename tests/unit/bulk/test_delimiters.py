@@ -106,10 +106,12 @@ def test_names_above_numbers_show_the_header(title: str) -> None:
     ("text", "options"),
     [
         ("2026-01-01,3.5\n2026-01-02,4.5\n", {}),
-        ("Ann,Ulm\nBob,Rom\n", {}),
+        ("Ann,Ulm\nBob,Rom\nEve,Ulm\n", {}),
+        ("Ann,ann@example.com\nBob,bob@example.org\n", {}),
+        ("A-17,pen\nB-5,ink\n", {}),
         ("Ann,NA\nBob,5\n", {}),
         ("Ann,absent\nBob,5\n", {"nulls": ["absent"]}),
-        ("Ann,Ulm\n", {}),
+        ("Ann,5\n", {}),
         ("Towns, big\ntown,people\nUlm,5\n", {}),
         ("1,Lyon,522250\n2,Nice,348085\n", {"keys": ["1"]}),
     ],
@@ -125,6 +127,16 @@ def test_a_first_line_that_may_be_a_row_is_refused(text: str, options: dict[str,
     with pytest.raises(RowError, match="line 1 may be the header or a row"):
         read_table(book, FileLayout(Format.XLSX, **options))
     assert len(read_table(book, FileLayout(Format.XLSX, header_line=1, **options))[0]) == len(rows) - 1
+
+
+@pytest.mark.parametrize(
+    "text", ["name,town\nAnn,Ulm\nBob,Rom\n", "email\nann@example.com\n", "name,town\n", "line1,line2\n5 High St,Ely\n"]
+)
+def test_words_above_text_are_the_header(text: str) -> None:
+    """In CSV and in a sheet, also without rows."""
+    assert read("a.csv", text) == (rows_at(",", text), "")
+    book = workbook({"S": list(csv.reader(StringIO(text)))})
+    assert read_table(book, FileLayout(Format.XLSX, number_rows=True))[0] == rows_at(",", text)
 
 
 def test_a_name_in_an_option_shows_the_header() -> None:
