@@ -223,11 +223,15 @@ class CsvTable:
     def _joining_problem(self, width: int) -> str:
         """Why the current row may be several that stray quotes have joined, or "".
 
-        The quotes would be in its first and its last line, and each of these would be a row without them.
+        The quotes would be in its first and its last line, and each of these would be a row without them. In a table
+        of one column every line would, so nothing speaks against the quotes.
         """
         row, sign = self._lines.row, re.escape(self._delimiter)
-        if len(row) < 2:
+        if len(row) < 2 or width < 2:
             return ""
+        spaced = self._delimiter + " "
+        if spaced in row[-1].partition('"')[0] and spaced not in row[0].partition('"')[0]:
+            return ""  # that is punctuation, as in the last line of an address
         quoted_cell = re.compile(rf'(?:^|(?<={sign})) *+"(?:[^"]|"")*+"(?={sign}|[\r\n]*$)')
         if any(quoted_cell.sub("", text).count(self._delimiter) != width - 1 for text in (row[0], row[-1])):
             return ""

@@ -1,8 +1,8 @@
 """Decides which delimiter a CSV file has, if neither an option nor a `sep=` line gives it.
 
 The first lines are split at each delimiter. The extension `.tsv` decides, or the names that the options require.
-Otherwise exactly one delimiter must give a table of several columns, or none may occur. This file is refused, because
-the wrong choice would store wrong records and report no bad line:
+Otherwise exactly one delimiter must give a table of several columns, or none may divide the header or half of the rows.
+This file is refused, because the wrong choice would store wrong records and report no bad line:
 
     Town;Area, km2
     Bonn;141,1
@@ -45,6 +45,11 @@ class Split(NamedTuple):
         """Whether the delimiter divides any line."""
         return bool(self.header_line and len(self.names) > 1) or any(len(cells) > 1 for cells in self.rows)
 
+    @property
+    def is_one_column(self) -> bool:
+        """Whether there is one name, and the delimiter divides so few rows that it is part of their text."""
+        return len(self.names) == 1 and 2 * sum(len(cells) > 1 for cells in self.rows) < max(1, len(self.rows))
+
 
 def choose_split(splits: Sequence[Split], layout: FileLayout, *, is_tsv: bool) -> Split:
     """The one of the `splits`, which are in the order of DELIMITERS, that the file has. Raises RowError."""
@@ -57,8 +62,9 @@ def choose_split(splits: Sequence[Split], layout: FileLayout, *, is_tsv: bool) -
         return max(splits, key=lambda each: name_count(each.names))
     if required and all(each.names == named[0].names for each in named):
         return named[0]
-    if not any(each.occurs for each in named):
-        return named[0]
+    absent = [each for each in named if not each.occurs]
+    if absent and all(each.is_one_column or not each.occurs for each in named):
+        return absent[0]
     tables = [each for each in named if each.is_table]
     # The header of a table is not a title. Otherwise `a;b` would be one above the three columns of `1,5;2,5`.
     tables = [each for each in tables if each.header_line == min(table.header_line for table in tables)]

@@ -87,6 +87,13 @@ def test_tabs_decide_in_a_tsv_file_that_has_some() -> None:
     assert read("a.tsv", "id,name\n1,Ada\n", keys=["id"]) == ([{"id": "1", "name": "Ada"}], "")
 
 
+def test_delimiters_in_a_few_cells_of_one_column_are_text() -> None:
+    """With quotes and without."""
+    cells = ["Ann", "Lee, Bob", "Eve", "Max; Tom", "Kim", "a,\nb"]
+    text = 'name\nAnn\nLee, Bob\nEve\nMax; Tom\nKim\n"a,\nb"\n'
+    assert read("a.csv", text) == ([{"name": cell} for cell in cells], "")
+
+
 def test_a_delimiter_that_gives_no_table_is_refused() -> None:
     """A single column is read with a delimiter that does not occur."""
     text = "tags\na;b\nc;d\n"

@@ -259,7 +259,7 @@ def test_quotes_that_are_text() -> None:
         'id,name\n1,"ab\n2,cd"\n',
         'id,name\n1,"ab\n\n2,c,d\n3,ef"\n',
         'id,a,name\n1,"x, y","ab\n2,z,cd"\n',
-        'id\n"1\n2\n3"\n',
+        'id, name\n1, "ab\n2, cd"\n',
     ],
 )
 def test_rows_that_stray_quotes_may_have_joined_are_a_bad_line(text: str) -> None:
@@ -268,6 +268,11 @@ def test_rows_that_stray_quotes_may_have_joined_are_a_bad_line(text: str) -> Non
     assert "which look like rows" in problem
     (row,), _ = read_table(text.encode(), FileLayout(Format.CSV, ["id"], quotes=Quotes.DOUBLE))
     assert isinstance(row, dict)
+
+
+def test_an_address_of_two_lines_is_one_cell() -> None:
+    """Its last line has as many commas as a row."""
+    assert names_in('id,name\n1,"5 Elm St\nAustin, TX"\n', None) == (["5 Elm St\nAustin, TX"], "")
 
 
 def test_a_stray_quote_does_not_join_a_row_to_the_header() -> None:
