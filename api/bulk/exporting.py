@@ -1,5 +1,6 @@
 """An export: writes the pages of api/bulk/export_pages.py to a file. See docs/internals/reasons.md."""
 
+import errno
 import os
 import shutil
 import tempfile
@@ -225,8 +226,7 @@ class ExportFile:
         else:
             self._checkpoint.remove()
             self._file.truncate(0)
-            with suppress(PermissionError):  # FAT and some network shares have no modes
-                self._partial_path.chmod(FILE_MODE)  # it may be left over from another export
+            make_private(self._partial_path)  # it may be left over from another export
             position.size = self._file.write(self._encoding.header)
         save_at = 0
         for page in pages:
@@ -266,6 +266,15 @@ class ExportFile:
         if complete != self._partial_path:
             self._partial_path.unlink()
         sync_directory_if_supported(self._path.parent)
+
+
+def make_private(path: Path) -> None:
+    """Set the mode of an export, unless the file system has no modes, as FAT and some network shares."""
+    try:
+        path.chmod(FILE_MODE)
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.EACCES, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL):
+            raise
 
 
 def sync(file: BinaryIO) -> None:

@@ -1,5 +1,6 @@
 """`ringhold export --no-consistent` against a fake cluster: files, selections, failures and `--resume`."""
 
+import errno
 import fcntl
 import json
 import os
@@ -91,6 +92,16 @@ def test_only_its_owner_can_read_an_export(ringhold: RunCommand, form: str) -> N
         Path(name).chmod(0o644)
     for file in (Path(f"new.{form}"), Path(f"left.{form}")):
         assert (ringhold("export", str(file)).code, file.stat().st_mode & 0o777) == (0, 0o600)
+
+
+def test_a_share_without_modes_takes_an_export(ringhold: RunCommand, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It refuses `chmod` as not supported."""
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.ENOTSUP, "Operation not supported")
+
+    monkeypatch.setattr(Path, "chmod", refuse)
+    assert ringhold("export", "all.jsonl").code == 0
 
 
 def test_selections(ringhold: RunCommand) -> None:
