@@ -140,12 +140,27 @@ def check_copies_remain(before: Topology, after: Topology) -> None:
     sizes = [(len(old), len(new)) for old, new in zip(before.targets, after.targets, strict=True)]
     sizes.append((len(eligible_machines(before)), len(eligible_machines(after))))
     copies = min((new for old, new in sizes if new < min(old, after.replication_factor)), default=None)
-    if copies is None:
-        return
-    is_any_cordoned = any(node.cordoned and node.state in ELIGIBLE_STATES for node in after.nodes)
-    raise TopologyChangeRefused(
-        f"without {', '.join(names)}, partitions would have only {copies} {'copy' if copies == 1 else 'copies'}, "
-        f"but the replication factor is {after.replication_factor}. First {'uncordon or ' if is_any_cordoned else ''}"
+    if copies is not None:
+        raise _too_few_copies(after, names, copies)
+
+
+def check_machine_may_leave(topology: Topology, name: str) -> None:
+    """Checks that all processes of this node's machine could be decommissioned. Raises TopologyChangeRefused.
+
+    They ask one by one when the machine stops, and `check_copies_remain` would let all but the last one go.
+    """
+    machine, machines = first_process_name(name), eligible_machines(topology)
+    eligible = (node.name for node in topology.nodes if node.state in ELIGIBLE_STATES)
+    names = sorted(each for each in eligible if first_process_name(each) == machine)
+    if len(names) > 1 and 1 < len(machines) <= topology.replication_factor:
+        raise _too_few_copies(topology, names, len(machines) - 1)
+
+
+def _too_few_copies(topology: Topology, names: Sequence[str], copies: int) -> TopologyChangeRefused:
+    is_any_cordoned = any(node.cordoned and node.state in ELIGIBLE_STATES for node in topology.nodes)
+    return TopologyChangeRefused(
+        f"without {', '.join(names)}, partitions would have only {copies} {'copy' if copies == 1 else 'copies'}, but "
+        f"the replication factor is {topology.replication_factor}. First {'uncordon or ' if is_any_cordoned else ''}"
         f"add a node, or accept fewer copies with `ringhold cluster set rf={copies}`"
     )
 

@@ -8,12 +8,14 @@ from collections.abc import Callable, Collection
 from ...api.errors import Reason, RingholdError
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
+from ...ring.changes import check_machine_may_leave
 from ...ring.topology import NodeState
 from ..membership.bootstrap import Bootstrap
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .admin_commands import AdminCommands
+from .topology_changes import errors_for_clients
 
 COMMAND_S_MAX = 5.0
 """The deadline of one attempt to change the state of this node."""
@@ -54,9 +56,13 @@ class Decommission:
         Raises RingholdError (CHANGE_REFUSED) if the cluster refuses, for example because fewer nodes than the
         replication factor would be left.
         """
-        await self._change_state(
-            lambda name: cluster_pb2.ClusterOperation(decommission=name), {NodeState.LEAVING, NodeState.REMOVED}
-        )
+
+        def operation(name: str) -> cluster_pb2.ClusterOperation:
+            with errors_for_clients():
+                check_machine_may_leave(self._store.topology, name)
+            return cluster_pb2.ClusterOperation(decommission=name)
+
+        await self._change_state(operation, {NodeState.LEAVING, NodeState.REMOVED})
 
     async def recommission_self(self) -> None:
         """Cancel the decommissioning. Return when this node is not LEAVING. It is REMOVED if it is too late."""

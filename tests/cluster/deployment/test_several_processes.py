@@ -167,9 +167,21 @@ def test_a_machine_leaves_with_all_its_processes(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
+def test_a_machine_that_is_needed_keeps_all_its_processes(tmp_path: Path) -> None:
+    """Each of them alone could go without costing a copy."""
+    a, b = nodes = machines(tmp_path, "ab", 2, "--on-sigterm", "leave", "--replication-factor", "2")
+    set_processes(a, 1)
+    with running_nodes(nodes), Client(a.grpc) as client:
+        wait_for_members(client, ["a", "b", "b~2"])
+        assert b.terminate() == 0
+        assert [node.state for node in client.admin.topology().nodes] == ["NORMAL"] * 3
+        assert "without b, b~2, partitions would have only 1 copy" in b.output
+
+
+@pytest.mark.exhaustive
 def test_a_second_signal_ends_the_decommission(tmp_path: Path) -> None:
     """The machine can't leave, because the other one is down."""
-    a, b = nodes = machines(tmp_path, "ab", 2, "--on-sigterm", "leave", "--replication-factor", "4")
+    a, b = nodes = machines(tmp_path, "ab", 2, "--on-sigterm", "leave", "--replication-factor", "1")
     with running_nodes(nodes):
         a.kill()
         b.signal(signal.SIGTERM)

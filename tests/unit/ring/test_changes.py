@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Collection
+from contextlib import nullcontext
 from dataclasses import replace
 from math import ceil
 
@@ -14,6 +15,7 @@ from ringhold.ring.changes import (
     TopologyChangeRefused,
     admit,
     check_copies_remain,
+    check_machine_may_leave,
     complete_moves,
     decommission,
     recommission,
@@ -407,3 +409,12 @@ def test_a_decommission_keeps_the_copies(
             check_copies_remain(before, after)
         after = with_replication_factor(after, int(str(refusal.value)[-2]))
     check_copies_remain(before, after)
+
+
+@pytest.mark.parametrize(("factor", "is_refused"), [(3, True), (2, False)])
+def test_a_process_leaves_only_if_its_whole_machine_may(factor: int, is_refused: bool) -> None:
+    """The refusal names the replication factor at which it may."""
+    nodes = [replace(node_record(name), name=name, zone="", host=name[0]) for name in ("a", "b", "c", "c~2")]
+    topology = initial_topology("demo", "c1", 16, factor, nodes)
+    with pytest.raises(TopologyChangeRefused, match=r"without c, c~2, .* rf=2") if is_refused else nullcontext():
+        check_machine_may_leave(topology, "c~2")
