@@ -165,17 +165,24 @@ class Bootstrap:
         self._is_unconfirmed = False
 
     async def _reason_not_to_serve_alone(self) -> str:
-        """Ask the seeds and the joining nodes. Empty if one answers, and none shows that the directory is outdated."""
+        """Empty if a seed or a joining node answers, and no node shows that the directory is outdated.
+
+        If every seed turns out to be this machine, there is none to wait for, and any other node will do.
+        """
         topology, own = self._store.topology, self._settings.node
         joining = self._nodes_elsewhere(topology)
-        answers = await self._request_states([*self._seeds, *(node.http_address for node in joining)])
-        others = [state for state in answers.values() if not is_same_machine(state.node.name, own.name)]
-        if not others:
-            return sole_member_text(joining)
-        if joining:  # they may have moved on without this node. If its disk is old, they notice when it connects
-            return ""
-        ahead = [state for state in others if state.cluster_id == topology.cluster_id and state.epoch > topology.epoch]
-        return outgrown_text(ahead[0].node.name) if ahead else ""
+        awaited = [*self._seeds, *(node.http_address for node in joining)]
+        answers = await self._request_states([*awaited, *self._reachable_addresses()])
+        others = {at: state for at, state in answers.items() if not is_same_machine(state.node.name, own.name)}
+        members = [state for state in others.values() if state.cluster_id == topology.cluster_id]
+        # Joining nodes may have moved on without this one. If its disk is old, they notice when it connects.
+        if not joining and (ahead := [state for state in members if state.epoch > topology.epoch]):
+            return outgrown_text(ahead[0].node.name)
+        has_answered = any(at in others for at in awaited) or (others and all(at in answers for at in awaited))
+        return "" if has_answered else sole_member_text(joining)
+
+    def _reachable_addresses(self) -> list[str]:
+        return [member.node.http_address for member in self._members() if member.is_reachable]
 
     def _is_member(self) -> bool:
         topology = self._store.current
@@ -191,8 +198,7 @@ class Bootstrap:
         if not self._seeds and own.bootstrap_expect == 1 and self._store.rebuilt_engine is None:
             await self._create_cluster([own])
             return
-        known = [member.node.http_address for member in self._members() if member.is_reachable]
-        addresses = list(dict.fromkeys([*self._seeds, *known]))
+        addresses = list(dict.fromkeys([*self._seeds, *self._reachable_addresses()]))
         if len(addresses) > 1 + SAMPLE_SIZE and not await self._try_sample(addresses):
             return
         answers = await self._request_states(addresses)

@@ -633,6 +633,41 @@ async def test_a_sole_member_neither_serves_nor_follows_a_cluster_that_has_outgr
     await network.stop(node, member, empty)
 
 
+@pytest.mark.parametrize(("seeds", "is_enough"), [(("a:2",), True), (("a:2", "b:2"), False)])
+@virtual_time
+async def test_a_new_node_ends_the_wait_only_if_no_seed_is_silent(seeds: tuple[str, ...], is_enough: bool) -> None:
+    """Founders may all have had the first as their only seed, which is then the survivor of a recovery."""
+    network = BootstrapNetwork()
+    node = await restarted_with_seeds(network)
+    await node.crash()
+    node.settings = replace(node.settings, seeds=seeds, bootstrap_expect=3)
+    node.start()
+    await pass_time(60)
+    assert not node.is_formed
+    new = BootstrappingNode(network, "d", expect=0, seeds=("a:2",))
+    new.start()
+    node.members = [Member(new.settings.node, 1, 1, 1, MemberState.ALIVE, 0)]
+    await pass_time(60)
+    assert node.is_formed == is_enough
+    await network.stop(node, new)
+
+
+@virtual_time
+async def test_a_member_that_is_no_seed_can_show_that_a_directory_is_old() -> None:
+    """The only seed that answers has lost its disk."""
+    network = BootstrapNetwork()
+    node = await restarted_with_seeds(network)
+    member, empty = (BootstrappingNode(network, name, expect=0) for name in "db")
+    first = node.store.topology
+    member.start()
+    await member.store.join(first, admit(first, [member.settings.node]))
+    node.members = [Member(member.settings.node, 1, 1, 1, MemberState.ALIVE, 2)]
+    empty.start()
+    await pass_time(60)
+    assert "is from before its cluster grew: d knows" in node.bootstrap.waiting_for
+    await network.stop(node, member, empty)
+
+
 @virtual_time
 async def test_a_standalone_node_joins_no_other_machine() -> None:
     """The cluster has found and admitted it through gossip. Its next start would be refused."""
