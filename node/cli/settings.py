@@ -126,6 +126,8 @@ def settings_in_environment(environment: Mapping[str, str]) -> dict[str, Given]:
 
 
 def check_is_setting(name: str, origin: str, known: Iterable[str]) -> None:
+    if name.removeprefix(PREFIX).lower() == "require_users":  # the closest name is no substitute for it
+        raise UsageError(f"{origin} is not a setting: remove it. If it was on, set trust to host instead")
     if name not in known:
         close = difflib.get_close_matches(name, list(known), n=1) or [each for each in known if each.startswith(name)]
         raise UsageError(f"{origin} is not a setting{f', did you mean {close[0]}?' if close else ''}")

@@ -230,6 +230,10 @@ def test_origin_of_file(tmp_path: Path) -> None:
         ("wieght = 1", "2: wieght is not a setting, did you mean weight?"),
         ("[limits]\nkey_bytes = 1", "3: limits.key_bytes is not a setting, did you mean limits.key_bytes_max?"),
         ("[other]\nx = 1", "3: other.x is not a setting"),
+        (
+            "require_users = true",
+            "2: require_users is not a setting: remove it. If it was on, set trust to host instead",
+        ),
         ("limits = 5", "2: limits is not a setting, did you mean limits.key_bytes_max?"),
     ],
 )
@@ -257,6 +261,13 @@ def test_wrong_types_in_the_file(text: str, sentence: str, tmp_path: Path) -> No
     with pytest.raises(CommandFailed) as caught:
         load_config({}, file)
     assert str(caught.value) == f"{file}:2: {sentence}"
+
+
+def test_the_variable_for_require_users_names_trust(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The most similar name is that of `first_users_dir`, which does something else."""
+    monkeypatch.setenv("RINGHOLD_REQUIRE_USERS", "true")
+    with pytest.raises(CommandFailed, match="set trust to host"):
+        load_config({"data_dir": str(tmp_path)}, None)
 
 
 def test_unknown_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
