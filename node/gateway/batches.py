@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
+from itertools import compress
 from typing import TypeAlias
 
 import msgspec
@@ -22,7 +23,7 @@ from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_c
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
 from ...api._internal.wire.status import as_repeatable, to_operation_error
-from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for
+from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
@@ -100,14 +101,24 @@ class BatchCommand(msgspec.Struct):
     mutations: list[Mutation] = msgspec.field(default_factory=list)
     has_patches: bool = False
     finds_anchor: bool = False
+    has_outcome: bool = False
     followers: Sequence["BatchCommand"] = ()
-    misread: list[tuple[int, InvalidRequest]] = msgspec.field(default_factory=list)
-    """The positions of the patches that are refused for their names, unless an earlier attempt has applied them."""
+    misread: dict[int, InvalidRequest] | None = None
+    """By position, the patches that are refused for their names, unless an earlier attempt has applied them."""
 
     @property
     def lacks_anchor(self) -> bool:
         """Whether the caller has given it an id, but no anchor, so that it needs that of its first attempt."""
         return self.has_callers_id and lacks_anchor(self.anchor)
+
+    def without_misread(self) -> "BatchCommand":
+        kept = [at for at, position in enumerate(self.positions) if position not in (self.misread or ())]
+        return replace(
+            self,
+            positions=[self.positions[at] for at in kept],
+            operations=[self.operations[at] for at in kept],
+            mutations=[self.mutations[at] for at in kept],
+        )
 
     def command(self) -> Command:
         operations = b"".join(self.operations)
@@ -134,6 +145,17 @@ def have_common_key(commands: Sequence[BatchCommand]) -> bool:
     """Whether two commands change the same key, so that a retry of the first could overtake the second."""
     keys = [set(map(key_of, each.operations)) for each in commands]
     return len(set().union(*keys)) < sum(map(len, keys))
+
+
+def by_partition(commands: Iterable[BatchCommand]) -> list[PartitionWrites]:
+    grouped: dict[int, list[BatchCommand]] = {}
+    for each in commands:
+        if each.positions:  # else all of its mutations were rejected
+            grouped.setdefault(each.partition, []).append(each)
+    return [
+        PartitionWrites(group_of_partition(partition), own, len(own) > 1 and have_common_key(own))
+        for partition, own in grouped.items()
+    ]
 
 
 class BatchInProgress:
@@ -185,22 +207,16 @@ class BatchInProgress:
         if request.request_id and not is_drawn(request.request_id):
             self._callers_id = request.request_id
         await self._sort_operations(request, shared_id)
-        if misread := [each for each in self._commands if each.misread and each.positions]:
-            await asyncio.gather(*map(self._settle_misread, misread))
-        by_partition: dict[int, list[BatchCommand]] = {}
-        for each in self._commands:
-            if each.positions:  # else all of its mutations were rejected
-                by_partition.setdefault(each.partition, []).append(each)
-        partitions = [
-            PartitionWrites(group_of_partition(partition), commands, len(commands) > 1 and have_common_key(commands))
-            for partition, commands in by_partition.items()
-        ]
+        if any(each.misread for each in self._commands):
+            writing = self._write_without_misread
+        else:
+            writing = partial(self._write, by_partition(self._commands))
         async with memory.enter() if self._reads else nullcontext() as self._reservation:
             if len(self._reads) > READS_PER_WAVE:
                 reads = [self._read_in_waves()]
             else:
                 reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
-            await asyncio.gather(*reads, self._write(partitions))
+            await asyncio.gather(*reads, writing())
         return response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
@@ -229,28 +245,61 @@ class BatchInProgress:
                     case kind:
                         asked = getattr(operation, kind)
                         command = self._command_for(partition_of(asked.key, partitions), asked, shared_id)
-                        if kind == "patch" and (refusal := await names_refusal([asked])) is not None:
-                            if not command.has_callers_id:
-                                raise refusal
-                            command.misread.append((position, refusal))
+                        refusal = await names_refusal([asked]) if kind == "patch" else None
+                        if refusal is not None and not command.has_callers_id:
+                            raise refusal
                         work += self._add_mutation(position, asked, command, topology)
+                        if refusal is not None:
+                            command.misread = (command.misread or {}) | {position: refusal}
             except RingholdError as error:
                 self._fail((position,), error)
                 work += step_work if operation.HasField("patch") else 0  # it may have been parsed to its end
 
-    async def _settle_misread(self, command: BatchCommand) -> None:
-        """Fail a command with refused names, unless it is a retry. That spends the id of all its mutations."""
-        group, refusal = group_of_partition(command.partition), command.misread[0][1]
+    async def _write_without_misread(self) -> None:
+        """Run the commands without their refused patches, unless an earlier attempt has applied them whole (P3).
+
+        The outcome of the other mutations tells which: a command with other operations under its id is REUSED. So
+        either the earlier attempt has won, and its outcome is fetched, or it can never be applied.
+        """
+        commands = [each for each in self._commands if each.positions]
+        reduced = [each.without_misread() for each in commands]
+        lone = [whole for whole, rest in zip(commands, reduced, strict=True) if not rest.positions]
+        applied = await asyncio.gather(*map(self._was_applied, lone))
+        repeated = {each.positions[0] for each in compress(lone, applied)}
+        await self._write(by_partition(reduced))
+        for whole, rest in zip(commands, reduced, strict=True):
+            if not rest.positions:
+                continue
+            result = self._results[rest.positions[0]]
+            if result.error.reason == Reason.REQUEST_ID_REUSED:
+                repeated.add(whole.positions[0])
+            elif whole.misread:
+                self._refuse_misread(whole, rest)
+        for command in (again := [each for each in commands if each.positions[0] in repeated]):
+            for position in command.positions:
+                self._results[position].Clear()
+        await self._write(by_partition(again))
+
+    async def _was_applied(self, command: BatchCommand) -> bool:
+        """Resolve a command that has only refused patches. Fails them unless it returns True."""
+        assert command.misread
+        group, refusal = group_of_partition(command.partition), command.misread[command.positions[0]]
         try:
             self._limits.check_request_id(command.request_id)
             await check_accepted_before(refusal, self._router, group, command.command(), self._deadline)
         except RingholdError as error:
-            is_refused = error.reason == refusal.reason
-            message = "a patch with the same request ID and partition was refused; use a new request ID"
-            self._fail(command.positions, error_for(Reason.REQUEST_ABORTED, message) if is_refused else error)
-            for position, own in command.misread if is_refused else ():
-                self._fail((position,), own)
-            command.positions.clear()
+            for position, own in command.misread.items():
+                self._fail((position,), own if error.reason == refusal.reason else error)
+            return False
+        return True
+
+    def _refuse_misread(self, whole: BatchCommand, rest: BatchCommand) -> None:
+        """Without an outcome for the `rest`, an earlier attempt may have been applied, so its patches fail alike."""
+        for position, refusal in (whole.misread or {}).items():
+            if rest.has_outcome:
+                self._fail((position,), refusal)
+            else:
+                self._results[position].CopyFrom(self._results[rest.positions[0]])
 
     def _add_mutation(self, position: int, asked: MutationRequest, command: BatchCommand, topology: Topology) -> int:
         """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
@@ -541,6 +590,7 @@ class BatchInProgress:
         except RingholdError as error:
             self._fail(command.positions, error)
         else:
+            command.has_outcome = True
             header = header_of(command.partition, topology, applied.log_time_ms)
             for position, mutation, result in zip(command.positions, command.mutations, outcome.results, strict=True):
                 fill_result(self._results[position], mutation, result, header, self._user)

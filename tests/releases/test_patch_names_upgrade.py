@@ -6,7 +6,7 @@ from support.nodes import node_processes, running_nodes
 from support.releases import RELEASE_0_11
 
 from ringhold import Client
-from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
 
 pytestmark = pytest.mark.long
 
@@ -85,3 +85,37 @@ def test_a_retry_at_a_new_gateway_is_not_refused_after_it_was_applied(nodes, met
     assert "aborted" in send(old, b"refused")  # a late attempt can't make the refusal untrue
     with Client(new.grpc, timeout=60) as client:
         assert client.get(method).value == b'{"a.b":1,"n":1}'
+
+
+@pytest.mark.parametrize("increments", [1, 100])
+def test_a_refused_patch_leaves_the_rest_of_its_batch_alone(nodes, increments):
+    """Each batch is one partition's, and the longer one has two commands."""
+
+    def send(node, name):
+        tag = f"{{{name}{increments}}}".encode()
+        patch = kv_pb2.Operation(patch={"key": tag, "merge": b'{"a.b": 1}', "upsert": True})
+        others = [kv_pb2.Operation(increment={"key": tag + b"%d" % n, "delta": 1}) for n in range(increments)]
+        request = kv_pb2.BatchRequest(operations=[patch, *others], request_id=tag)
+        with grpc.insecure_channel(node.grpc) as channel:
+            first, *rest = kv_pb2_grpc.KVStub(channel).Batch(request, timeout=60).results
+        return first.error.reason, {each.error.reason or each.increment.number for each in rest}
+
+    old, new = nodes
+    assert send(old, "applied") == send(new, "applied") == ("", {1})
+    assert send(new, "refused") == send(new, "refused") == ("PATCH_INVALID", {1})
+    assert send(old, "refused")[0] == "REQUEST_ID_REUSED"
+
+
+def test_a_retry_of_patch_first_gets_the_record_of_its_first_attempt(nodes):
+    with Client(nodes[1].grpc, timeout=60) as client:
+        client.set_many({"job/1": '{"n": 0}', "job/2": '{"n": 0}'})
+    request = queries_pb2.PatchFirstRequest(
+        criteria={"prefix": b"job/", "filter": '{"n": 0}', "allow_scan": True},
+        edits={"merge": b'{"n": {"$inc": 1}}'},
+        request_id=b"first",
+    )
+    records = []
+    for node in nodes:
+        with grpc.insecure_channel(node.grpc) as channel:
+            records.append(queries_pb2_grpc.QueriesStub(channel).PatchFirst(request, timeout=60).record)
+    assert records[0].key == records[1].key != b""
