@@ -128,7 +128,7 @@ def as_bytes(argument: str) -> bytes:
 
 
 def without_wildcard(prefix: str | None) -> str | None:
-    """Check the value of a --prefix for keys. The client would take it literally, and select nothing."""
+    """Check the --prefix of an index. The client would take it literally, and index nothing."""
     if prefix is not None and prefix.endswith(WILDCARD_ENDS):
         raise UsageError("--prefix is not a pattern: omit the wildcard at its end")
     return prefix

@@ -435,8 +435,9 @@ def check_edit_names(edits: Mapping[str, object]) -> None:
 def checked_ttl_ms(ttl: Duration) -> int:
     """Refuses a number that, read as a Unix time, lies within a year from now. A timedelta is certainly a duration."""
     ttl_ms = to_ttl_ms(ttl)
-    year_ms = 366 * 86_400_000
-    if ttl_ms > year_ms and abs(ttl_ms - time() * 1000) < year_ms and not isinstance(ttl, timedelta):
+    year_ms = 365 * 86_400_000
+    is_near_now = ttl_ms > year_ms and abs(ttl_ms - time() * 1000) <= year_ms
+    if is_near_now and ttl_ms % year_ms and not isinstance(ttl, timedelta):  # "60 years" must not begin to fail in 2029
         remedy = worded(python="pass the seconds from now, or a timedelta", command="give the time from now")
         message = f"the TTL looks like a Unix time, so the record would expire in decades: {remedy}"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
@@ -696,7 +697,6 @@ class WatchOptions(StreamOptions, total=False):
     """The options of `Client.watch` that select no keys."""
 
     index: tuple[str, IndexValue | CompoundValue] | None
-    missing_ok: bool
 
 
 class ScanPageOptions(TypedDict, total=False):

@@ -132,9 +132,8 @@ class RingholdStore(BaseStore):
                     writes[key] = self._write_of(op, present.get(key), vectors)
                     results.append(None)
         for batch in in_batches(refreshes(to_refresh)):
-            raise_first_error(
-                self._client.batch(batch, raise_on_error=False), but=(ConditionNotMet, KeyNotFound)
-            )  # changed meanwhile
+            touched = self._client.batch(batch, raise_on_error=False)
+            raise_first_error(touched, but=(ConditionNotMet, KeyNotFound))  # changed meanwhile
         for batch in in_batches(writes.values()):
             raise_first_error(self._client.batch(batch, raise_on_error=False))
         return results
@@ -153,7 +152,8 @@ class RingholdStore(BaseStore):
             ttl_s=None if op.ttl is None else op.ttl * 60,
             vectors=[struct.pack(f"<{len(unit)}f", *unit) for unit in units],
         )
-        return Set(key, msgspec.json.encode(item, enc_hook=plain_value), ttl=item.ttl_s)
+        ttl = None if op.ttl is None else timedelta(minutes=op.ttl)
+        return Set(key, msgspec.json.encode(item, enc_hook=plain_value), ttl=ttl)
 
     def _search(self, op: SearchOp, query: Sequence[float] | None) -> list[tuple[Record, float | None]]:
         test, end = compile_filter(op.filter or {}), op.offset + op.limit

@@ -2,13 +2,10 @@
 
 import json
 from dataclasses import dataclass
-from functools import partial
 from random import Random
 from typing import Any, Self
 
 from simulation.checkers.index_model import Definition
-
-from ringhold import InvalidRequest
 
 from . import filters
 from .calls import Session
@@ -104,17 +101,12 @@ class OrderedQuery(QuietQuery):
         return {"u": {"$in": list(self.values)}}
 
     async def send(self, session: Session) -> Any:
-        def query(suffix: str, **paging: Any) -> Any:
-            order = [self.order + suffix, *["u" if self.order == "-n" else "-u"] * self.is_mixed]
+        def query(**paging: Any) -> Any:
+            order = [self.order, *["u" if self.order == "-n" else "-u"] * self.is_mixed]
             options = {"prefix": "r/", "order_by": order, "offset": self.offset, "allow_scan": True}
             return session.client.query(self.filter, **options, **paging)
 
-        try:
-            return await read_pages(partial(query, ""), self.size)
-        except InvalidRequest as error:
-            if "sort by n:default=null" not in error.message:
-                raise
-        return await read_pages(partial(query, ":default=null"), self.size)  # no record has the field yet
+        return await read_pages(query, self.size)
 
     def expect(self, model: Model, world: World) -> Any:
         wanted, places = set(map(rank, self.values)), []

@@ -515,7 +515,7 @@ class Watch(QuietQuery):
         if self.number in session.watches:
             session.watches.pop(self.number)[1].close()
         key = () if self.key is None else (self.key,)
-        options |= {"prefix": self.prefix, "index": self.index, "with_previous": self.with_previous, "missing_ok": True}
+        options |= {"prefix": self.prefix, "index": self.index, "with_previous": self.with_previous}
         session.watches[self.number] = self, await session.client.watch(*key, **options)
 
     async def send(self, session: Session) -> Any:

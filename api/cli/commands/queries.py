@@ -47,7 +47,6 @@ ValueType = Annotated[
 Leading = Annotated[
     str | None, option("--leading JSON", "The first fields of a compound index, as `-o json` shows them.")
 ]
-MissingOk = Annotated[bool, option("--missing-ok", "Accept an index that is not declared and has no entries.")]
 Limit = Annotated[int | None, option("--limit N", "Return at most N results.", min=1)]
 PageToken = Annotated[
     str | None, option("--page-token TOKEN", "Continue from a page that `--limit` ended. `''` is the first page.")
@@ -73,7 +72,9 @@ class IndexConditions(NamedTuple):
         list[str] | None, option("--any VALUE", "Match any of these values in the next field. Repeatable.")
     ] = None
     hash_tag: Annotated[str | None, option("--hash-tag TAG", "Match only keys with this tag, in one partition.")] = None
-    missing_ok: MissingOk = False
+    missing_ok: Annotated[bool, option("--missing-ok", "Accept an index that is not declared and has no entries.")] = (
+        False
+    )
 
     def arguments(
         self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None, after: str | None

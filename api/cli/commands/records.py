@@ -14,7 +14,7 @@ from ...errors import format_key
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, read_input, without_wildcard
+from ..options import ClientOptions, as_bytes, read_input
 from ..output import (
     OutputFormat,
     OutputView,
@@ -50,7 +50,7 @@ COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan"
 """Commands of etcdctl and redis-cli, and what an error message suggests for them."""
 
 Key = Annotated[str, argument("KEY", "The key of the record.")]
-KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.", callback=without_wildcard)]
+KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.")]
 Stale = Annotated[bool, option("--stale", "Read from any replica, and report how stale the result may be.")]
 Ttl = Annotated[str, option("--ttl TIME", f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")]
 IfPresent = Annotated[bool, option("--if-present", "Only if the key exists.")]

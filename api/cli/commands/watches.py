@@ -4,12 +4,11 @@ from pathlib import Path
 from typing import Annotated
 
 from ..._internal.arguments import NoDefault
-from ..._internal.keys import WILDCARD_ENDS
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_values import leading_values, query_value
 from ..options import ClientOptions, as_bytes
-from .queries import Leading, MissingOk, ValueType
+from .queries import Leading, ValueType
 from .records import PANEL, KeyPrefix
 
 app = Commands(PANEL)
@@ -33,7 +32,6 @@ def watch_records(
     ] = None,
     kind: ValueType = None,
     leading: Leading = None,
-    missing_ok: MissingOk = False,
     previous: Annotated[bool, option("--previous", "Also show the record before each change.")] = False,
     present: Annotated[bool, option("--present", "Begin with the records that exist.")] = False,
     limit: Annotated[int | None, option("--limit N", "Exit after N changes.", min=0)] = None,
@@ -56,8 +54,6 @@ def watch_records(
 
     if (key, prefix, index).count(None) < 2:
         raise UsageError("give either a KEY, or --prefix, or --index")
-    if key is not None and key.endswith(("/", *WILDCARD_ENDS)):
-        raise UsageError("a KEY is a single record: to watch the keys that start with it, give --prefix")
     if kind is not None and index is None:
         raise UsageError("--type needs --index")
     if leading is not None and index is None:
@@ -75,7 +71,6 @@ def watch_records(
             NoDefault.NO_DEFAULT if key is None else as_bytes(key),
             prefix=None if prefix is None else as_bytes(prefix),
             index=entry,
-            missing_ok=missing_ok,
             token=token,
             with_previous=previous,
             with_present=present,

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
     from ..._internal.aggregates.results import Aggregate
     from ...proto.ringhold.v1.indexes_pb2 import IndexDefinition as Definition
+    from ...proto.ringhold.v1.kv_pb2 import WatchRequest
     from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
     from .._core.pages import Pages
     from .._core.sample_rules import FieldUse
@@ -127,7 +128,7 @@ class AsyncDiagnostics:
         written = call_rules.merged_names(patch) if patch else {}
         for use in negated:
             use.is_optional |= path_text(use.path) in written  # a backfill selects the records that lack its field
-        return negated
+        return [each for each in negated if not each.selects_others_than(written.get(path_text(each.path)))]
 
     async def before_bulk_write(self, patch: Patch | None = None) -> None:
         """Refuses a misspelled or mistyped field that is negated, because its condition would select every record."""
@@ -142,9 +143,28 @@ class AsyncDiagnostics:
             if mistakes == []:
                 history.note_passed(subject)
 
+    async def before_patch_first(self, patch: Patch) -> None:
+        """Gives only hints: the call returns the one record that it changes, and it may be a retry."""
+        if self.is_enabled:
+            await self._check_fields(self._negated_fields(patch))
+
+    async def before_watch(self, request: "WatchRequest") -> None:
+        """Gives only hints, because a watch often begins before the first record or explicit entry exists."""
+        if not self.is_enabled:
+            return
+        from .._core.sample_rules import is_misspelling
+
+        self._warn(call_rules.watch_hints(request.key, request.prefix))
+        if (name := request.index.name) and self._is_new("watched index", name):
+            declared = await self._sampler.indexes() or {}
+            meant = [each for each in declared if name not in declared and is_misspelling(name, each)]
+            if meant and await self._sampler.has_entries(name) is False:
+                self._warn([missing_index(name, meant, "The watch waits for explicit entries").message])
+
     async def after_result(self, result: object) -> None:
         """Checks the filter: all of its fields after an empty result, and otherwise only the negated ones."""
         if self.is_enabled:
+            self._warn(() if result else call_rules.prefix_hints(self.scope.prefix))
             await self._check_fields(each for each in self._filter_fields().values() if each.is_negated or not result)
 
     async def corrected(self, error: InvalidRequest) -> InvalidRequest:
@@ -168,10 +188,12 @@ class AsyncDiagnostics:
         if not matches or not self.is_enabled:
             return
         await self.after_result(matches)
-        # A cheap test whether the first result lacks a requested field: its name is not in the JSON.
-        if any(names_of(each)[-1].encode() + b'"' not in matches[0].record.value for each in request.fields):
-            await self._check_names(request.fields)
-        for field in map(call_rules.sort_field, request.order_by):
+        # A cheap test whether the first result lacks a field: its name is not in the JSON.
+        order = list(map(call_rules.sort_field, request.order_by))
+        paths = request.fields or [each.path for each in order if not each.has_substitutes]
+        if any(names_of(each)[-1].encode() + b'"' not in matches[0].record.value for each in paths):
+            await self._check_names(paths)
+        for field in order:
             if field.conversion is None and self._is_new("text order", field.path):
                 # Records without the field are at one end.
                 sample = sample_of([each.record for each in (*matches[:SAMPLE_RECORDS], matches[-1])])
@@ -205,7 +227,10 @@ class AsyncDiagnostics:
         await self._check_names(fields_without_values(named, result))
 
     async def before_declaring(self, wanted: "Definition", given_fields: object) -> None:
-        """Refuses a new index on a field such as "points desc" or "team,points" that no record has."""
+        """Refuses a new index on a field such as "points desc" or "team,points" that no record has.
+
+        An empty prefix proves nothing, so there it refuses only a unique index, which would let duplicates in.
+        """
         for field in () if isinstance(given_fields, CheckedTuple) else map(call_rules.sort_field, wanted.fields):
             if field.has_substitutes or not (advice := notation_advice(field.path)):
                 continue
@@ -214,7 +239,9 @@ class AsyncDiagnostics:
             if is_new and await self._sampler.lacks(wanted.prefix, names_of(field.path)):
                 message = f"the index would read one field named {field.path!r}, which no record has: {advice}"
                 remedy = f"If that is its name, write {field.path}:default=null"
-                raise InvalidRequest(Reason.INDEX_DEFINITION_INVALID, f"{message} {remedy}")
+                if wanted.unique or (await self._sampler.records(Scope(wanted.prefix))).documents:
+                    raise InvalidRequest(Reason.INDEX_DEFINITION_INVALID, f"{message} {remedy}")
+                self._warn([message] if self.is_enabled else ())
 
     async def after_declaring(self, index: DeclaredIndex, given_fields: object, *, is_new: bool) -> None:
         """Checks the fields of an index, unless they come from a model or follow the rules of a later release."""
@@ -282,14 +309,10 @@ class AsyncLookupDiagnostics(AsyncDiagnostics):
             else:
                 raise missing_index(name, declared, self._remedy(name))
 
-    async def before_watch(self) -> None:
-        """A watch often begins before the first explicit entry, so only a misspelling of a declared name is refused."""
-        from .._core.sample_rules import is_misspelling
-
-        if self._is_missing_ok or self.sender.check_history.index_names.has(self._name, now_s()):
-            return
-        declared = await self._sampler.indexes() or {}
-        if self._name not in declared and any(is_misspelling(self._name, each) for each in declared):
+    async def before_deleting_entries(self) -> None:
+        """Checks new names beforehand. If a response is lost, its retry finds nothing, and no entry may be left."""
+        accepted = self.sender.check_history.index_names
+        if not all(map(accepted.has_seen, (self._name, *(self._options.get("where") or ())))):
             await self.check_names()
 
     def _remedy(self, name: str) -> str:

@@ -266,7 +266,7 @@ class AsyncStoredSource(AsyncQuerySource):
         timeout = timeout_in(options, self._timeout_s)
         sender = sender_of(self._client)
         call = sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        await self.diagnostics.before_bulk_write(patch)
+        await self.diagnostics.before_patch_first(patch)
         record, warnings = await sender.run(call)
         self.diagnostics.relay(warnings, warn_after_write)
         if record is None:

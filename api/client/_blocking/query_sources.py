@@ -267,7 +267,7 @@ class StoredSource(QuerySource):
         timeout = timeout_in(options, self._timeout_s)
         sender = sender_of(self._client)
         call = sender.core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
-        self.diagnostics.before_bulk_write(patch)
+        self.diagnostics.before_patch_first(patch)
         record, warnings = sender.run(call)
         self.diagnostics.relay(warnings, warn_after_write)
         if record is None:

@@ -1,6 +1,7 @@
-"""Refuses mistakes that the arguments of a call show by themselves. No I/O."""
+"""Finds mistakes that the arguments of a call show by themselves. No I/O."""
 
 import json
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
@@ -9,10 +10,12 @@ from typing import Any
 from ..._internal.arguments import NoDefault, Text, check_bool, to_bytes
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.keys import WILDCARD_ENDS
+from ..._internal.wording import worded
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
 
 _AS_BYTES = "If you mean it literally, pass it as bytes"
+_REPEATED_PREFIX = re.compile(r"([A-Za-z_]{3,}[/:])\1")
 
 
 def values_in(selections: Sequence[object]) -> Iterator[object]:
@@ -43,7 +46,6 @@ def is_number(value: object) -> bool:
 
 def view_prefix(prefix: Text, require_separator: bool) -> bytes:
     """Returns the prefix of a view or a collection, which owns every key that starts with it."""
-    check_prefix(prefix)
     text = to_bytes("prefix", prefix)
     if check_bool("require_separator", require_separator) and ends_in_word(text):
         raise InvalidRequest(
@@ -65,8 +67,8 @@ def ends_in_word(prefix: bytes) -> bool:
     return category(last)[0] in "LNM"
 
 
-def check_prefix(prefix: object, view: bytes = b"") -> None:
-    """Refuses a str that ends in a wildcard, or that repeats the prefix of its `view`. Bytes are always literal."""
+def check_index_prefix(prefix: object, view: bytes = b"") -> None:
+    """Refuses a str that ends in a wildcard, or repeats the prefix of its `view`: the index would miss all records."""
     if not isinstance(prefix, str):
         return
     if prefix.endswith(WILDCARD_ENDS):
@@ -77,13 +79,25 @@ def check_prefix(prefix: object, view: bytes = b"") -> None:
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
-def check_watched_key(key: object) -> None:
-    """Refuses a str that looks like a prefix, whose watch would just stay silent."""
-    if isinstance(key, str) and key.endswith(("/", *WILDCARD_ENDS)):
-        message = (
-            f"this would watch the single key {key!r}: for many keys, pass prefix={key.rstrip('*%')!r}. {_AS_BYTES}"
-        )
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+def prefix_hints(prefix: Text | None) -> Iterator[str]:
+    """Why a prefix may select nothing. It can come from data, so these are no errors."""
+    text = (whole := to_bytes("prefix", prefix or b"")).decode(errors="replace")
+    if text.endswith(WILDCARD_ENDS):
+        yield f"{format_key(whole)} is taken literally, not as a pattern: use {_prefix_option()} without the wildcard"
+    elif _REPEATED_PREFIX.fullmatch(text):
+        advice = worded(python=": a view or a collection adds its own prefix", command="")
+        yield f"the prefix is {format_key(whole)}, which has the same part twice{advice}"
+
+
+def watch_hints(key: bytes, prefix: bytes) -> Iterator[str]:
+    """Why a watch may stay silent."""
+    yield from prefix_hints(key or prefix)
+    if key.endswith(b"/"):
+        yield f"the watch is for the single key {format_key(key)}: for the keys under it, use {_prefix_option()}"
+
+
+def _prefix_option() -> str:
+    return worded(python="prefix=", command="--prefix")
 
 
 def check_index_fields(fields: Iterable[str], texts: Sequence[str]) -> None:

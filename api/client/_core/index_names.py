@@ -29,6 +29,9 @@ class AcceptedNames:
     def has(self, name: str, now: float) -> bool:
         return now < self._until.get(name, -inf)
 
+    def has_seen(self, name: str) -> bool:
+        return name in self._until
+
     def add(self, name: str, until: float) -> None:
         if len(self._until) >= NAMES_MAX:
             self._until.clear()

@@ -8,7 +8,6 @@ from ..._internal.documents.json_forms import resumed_token, token_text
 from ...errors import PartlyPatched, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
 from ..operations import EditOptions, PatchMatchesOptions, PatchProgress, check_edit_names, check_patch_ttl
-from .call_rules import check_prefix
 from .query_pages import criteria_of
 
 NAMED_KEYS_MAX = 100
@@ -27,7 +26,6 @@ def request_without_edits(wanted: Any, options: PatchMatchesOptions, key_prefix:
     own = PatchMatchesOptions.__optional_keys__ - EditOptions.__optional_keys__
     check_edit_names({name: each for name, each in options.items() if name not in own})
     check_patch_ttl(options.get("ttl"), options.get("keep_ttl", True))
-    check_prefix(options.get("prefix"), key_prefix)
     prefix = key_prefix + to_bytes("prefix", options.get("prefix", b""))
     criteria = criteria_of(check_filter(wanted), prefix, options.get("hash_tag"), options.get("allow_scan", False))
     request = PatchMatchesRequest(criteria=criteria, dry_run=check_bool("dry_run", options.get("dry_run", False)))

@@ -18,7 +18,6 @@ from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
 from ..results import Match, QueryExplanation
 from . import wire
-from .call_rules import check_prefix
 from .earlier_nodes import remove_dialects
 from .pages import Pages, encode_token
 
@@ -30,7 +29,6 @@ def criteria_of(
     filter: Filter | None, prefix: Text = b"", hash_tag: Text | None = None, allow_scan: bool = False
 ) -> queries_pb2.Criteria:
     """Builds the selection of a query. Raises InvalidRequest for a filter that a node would refuse."""
-    check_prefix(prefix)
     criteria = queries_pb2.Criteria(prefix=to_bytes("prefix", prefix), allow_scan=check_bool("allow_scan", allow_scan))
     if filter is not None:
         criteria.filter = parse_filter(filter_text(filter)).text

@@ -56,6 +56,10 @@ class FieldUse:
     is_negated: bool = False
     """Whether records without the field meet a condition on it, so that a misspelling selects too many."""
 
+    def selects_others_than(self, written: object) -> bool:
+        """Whether it is compared with the value that a patch writes, so that no other type is meant to stay."""
+        return written is not None and [each and each.value for each in self.operands] == [written]
+
     @property
     def shape(self) -> tuple[object, ...]:
         """Identifies a check. An earlier, correct use of a field must not hide a comparison with the wrong type."""

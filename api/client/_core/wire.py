@@ -82,7 +82,6 @@ from ..results import (
     WaitingTransactions,
     WithPrevious,
 )
-from .call_rules import check_prefix, check_watched_key
 from .cluster_operations import (
     AddNodes,
     ClusterOperation,
@@ -393,7 +392,6 @@ def delete_range_request(
     request = kv_pb2.DeleteRangeRequest(dry_run=check_bool("dry_run", dry_run))
     if (prefix is None) == (start is None and end is None):
         raise InvalidRequest(Reason.QUERY_INVALID, "delete_range takes either prefix=, or start= and end=")
-    check_prefix(prefix)
     select(request, prefix, start, end)
     return request
 
@@ -419,8 +417,6 @@ def watch_request(
     """Builds the request of a watch. Without a key, a prefix or an index entry, it selects all records."""
     if (key, prefix, index).count(None) < 2:
         raise InvalidRequest(Reason.QUERY_INVALID, "a watch takes only one of: a key; prefix=; index=")
-    check_prefix(prefix)
-    check_watched_key(key)
     request = kv_pb2.WatchRequest(with_previous=check_bool("with_previous", with_previous))
     if key is not None:
         request.key = to_bytes("key", key)
@@ -452,7 +448,6 @@ def scan_request(
     prefix: Text | None, start: Text | None, end: Text | None, segment: tuple[int, int] | None = None
 ) -> kv_pb2.ScanRequest:
     """Creates a scan of the keys with a prefix, or with start <= key < end. Without these, of all keys."""
-    check_prefix(prefix)
     if prefix is not None and (start is not None or end is not None):
         raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: prefix=; start= and end=")
     scan = kv_pb2.ScanRequest()

@@ -1,6 +1,7 @@
-"""Refuses an order that is not what its author means: by a field that no record has, or by times that are text.
+"""Refuses an order that is not what its author means: one in SQL's notation, or by times that are text.
 
-Leaders report the sort fields that all matches lack. Such a field may be optional, so one page of a scan looks for it.
+Any field may be optional, and missing from all records. Only a name such as "points desc" is in doubt. If all matches
+lack it, one page of a scan looks for a record that has a field of that name.
 """
 
 import json
@@ -45,17 +46,17 @@ class SortFieldCheck:
         topology: Topology,
         deadline: float,
     ) -> None:
-        """Raises InvalidRequest. A model has checked its own names, but any key of a dict is valid there."""
-        for field, advice in absent_fields(sort, answers):
+        """Raises InvalidRequest. Any key of a dict is valid in a model, so its orders are checked too."""
+        for field, advice in doubtful_fields(sort, answers):
             subject = (request.criteria.prefix, path := names_of(field))
-            if subject in self._accepted or (request.sort_fields and not advice):
+            if subject in self._accepted:
                 continue
             if request.criteria.filter and tests_existence(parse_filter(request.criteria.filter).root, path):
                 continue
             if await self._is_nowhere(*subject, topology, deadline):
                 raise invalid(
-                    f"no record under the prefix has the sort field {field!r}: {advice or 'check its spelling.'} "
-                    f"If the field is optional, sort by {field}:default=null"
+                    f"no record under the prefix has the sort field {field!r}: {advice} "
+                    f"If that is its name, sort by {field}:default=null"
                 )
             if len(self._accepted) >= ACCEPTED_MAX:
                 self._accepted.clear()
@@ -72,8 +73,8 @@ class SortFieldCheck:
         return not (page.records or page.next_page_token)
 
 
-def absent_fields(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Iterator[tuple[str, str | None]]:
-    """The sort fields that no match has, each with what was probably meant. A field of an index is no typo."""
+def doubtful_fields(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Iterator[tuple[str, str]]:
+    """The sort fields in another notation that no match and no index has, each with what was probably meant."""
     if not any(each.matches for each in answers):
         return
     indexed = 0 if sort.sorting.index is None else sort.sorting.index.shared_fields
@@ -81,7 +82,10 @@ def absent_fields(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Iterator
     for place, (field, index) in enumerate(zip(sort.sorting.fields, sort.read_by, strict=False)):
         if absent & (1 << place) and index == AS_WRITTEN and place >= indexed:
             is_descending = sort.sorting.descending != (place in sort.sorting.inverted)
-            yield field.path, notation_advice(f"-{field.path}" if is_descending else field.path)
+            if place and field.path.lower() in ("asc", "desc"):
+                yield field.path, "for a descending field, put - before its name."
+            elif advice := notation_advice(f"-{field.path}" if is_descending else field.path):
+                yield field.path, advice
 
 
 def tests_existence(condition: Condition, path: Path) -> bool:

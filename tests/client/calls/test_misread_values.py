@@ -141,13 +141,21 @@ async def test_a_missing_index_is_an_error_and_an_empty_one_is_not():
             for name, where in ("by_mial", None), ("tag", {"by_mial": "a"}):
                 with pytest.raises(InvalidRequest, match=r"'by_mial' is not declared .* did you mean 'by_mail'"):
                     await lookup(name, "new", where=where)
-        with pytest.raises(InvalidRequest, match="missing_ok=True"):
-            await client.watch(index=("by_mial", "a"))
+        (await client.watch(index=("by_mails", "a"))).close()
         await view.drop_index("by_mail")
         for lookup in lookups:
             with pytest.raises(InvalidRequest) as raised:
                 await lookup("by_mail", "a")
             assert raised.value.reason == "INDEX_NOT_FOUND"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_deletion_of_the_last_explicit_entries_can_be_repeated():
+    """The client itself repeats it if the response is lost."""
+    async with client_of() as client:
+        await client.set("a", "", {"tag": "old"})
+        assert [await client.delete_matches("tag", "old") for _ in range(2)] == [1, 0]
 
 
 @pytest.mark.long

@@ -10,6 +10,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Compare, InvalidRequest, Patch, Set, Touch
 
+YEAR_S = 365 * 86_400
+
 
 @dataclass
 class Note:
@@ -49,18 +51,17 @@ SELECTIONS = [
 
 @pytest.mark.long
 @virtual_time
-async def test_a_prefix_that_looks_like_a_mistake_is_literal_as_bytes():
+async def test_a_prefix_from_data_is_literal_and_only_an_index_needs_it_as_bytes():
     async with client_of(1) as client:
         view = client.namespace("v/")
         for records, prefix in (client, "a/*"), (view, "a:%"), (view, "v/"):
             await records.set(f"{prefix}1", "{}")
             for select in SELECTIONS:
-                with pytest.raises(InvalidRequest, match="pass it as bytes"):
-                    await select(records, prefix)
-                assert await select(records, prefix.encode())
+                assert await select(records, prefix)
             with pytest.raises(InvalidRequest, match="pass it as bytes"):
                 await records.create_index("new", fields=["n"], prefix=prefix)
             assert [bool(await records.delete(f"{prefix}1")), await records.delete(prefix)] == [True, 0]
+        await view.create_index("new", fields=["n"], prefix=b"v/")
 
 
 @virtual_time
@@ -79,6 +80,7 @@ async def test_a_unix_time_is_a_ttl_only_as_a_timedelta():
                 await write(unix_time)
             await write(timedelta(seconds=unix_time))
             assert (await client.get("n/1")).ttl_s == pytest.approx(unix_time, abs=60)
+        await client.set("whole years", "", ttl=round(unix_time / YEAR_S) * YEAR_S)
         assert await notes.update("1", lambda note: Note(note.n + 1)) == Note(5)
         await client.delete("n/1")
         await notes.patch("1", {"n": 3}, ttl=timedelta(seconds=unix_time), upsert=True)

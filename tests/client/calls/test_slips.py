@@ -208,7 +208,8 @@ REQUESTS_OF_TWO_CALLS = {
     'await players.patch("ann", {"due": 1.5, "contact": {"mail": "ann@example.com"}})': 2,
     'await matching({"team": "blue"}).delete()': 2,
     'await matching({"team": {"$ne": "red"}}).delete()': 3,
-    'players.query({"team": "red", "name": "bob"}, order_by="due:default=null")': 2,
+    'players.query({"team": "red", "name": "bob"}, order_by="due")': 2,
+    'await players.query({"team": "blue", "worker": None}).patch_first({"worker": 1})': 2,
 }
 
 

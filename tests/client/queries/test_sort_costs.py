@@ -117,16 +117,18 @@ async def test_the_advice_of_the_warning_is_necessary_and_sufficient():
 
 
 @virtual_time
-async def test_a_field_that_no_record_has_warns():
+async def test_a_field_that_no_record_has_is_refused_only_in_the_notation_of_sql():
     async with client_of(3) as client:
         await store(client, numbered(5) | {"r/{t}1": {"rare": None, "text": "typo"}})
         query = partial(client.query, {}, prefix="r/")
         assert len(await keys_of(query(order_by=["rare", "n"]))) == 6
-        assert await keys_of(query(prefix="empty/", order_by="typo")) == []
+        assert await keys_of(query(prefix="empty/", order_by="n desc")) == []
+        assert len(await keys_of(query(order_by="due"))) == 6
+        await client.create_index("by_item", prefix="empty/", fields=["item desc"])
         calls = [
-            query(order_by=["n", "-typo"]).first,
-            partial(query(order_by="typo2").patch_first, {"g": 2}),
-            partial(client.transaction, lambda txn: txn.query({}, prefix="r/{t}", order_by="typo").first()),
+            query(order_by=["n", "typo desc"]).first,
+            partial(query(order_by="typo,n").patch_first, {"g": 2}),
+            partial(client.transaction, lambda txn: txn.query({}, prefix="r/{t}", order_by="typo asc").first()),
         ]
         for call in calls:
             with pytest.raises(InvalidRequest, match="has the sort field 'typo"):

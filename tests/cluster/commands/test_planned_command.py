@@ -32,9 +32,9 @@ def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monk
     for order, meant in (("year desc", "mean '-year'?"), ("-year,fee", "fields '-year' and 'fee'?")):
         assert meant in " ".join(run(*query, "--allow-scan", "--order-by", order)[2].split())
     for sorting in (query, ("patch-first", query[1], '{"genre": "x"}', *query[2:])):
-        code, _, note = run(*sorting, "--allow-scan", "--order-by", "typo")
+        code, _, note = run(*sorting, "--allow-scan", "--order-by", "typo desc")
         assert code != 0
-        assert "sort field 'typo'" in " ".join(note.split())
+        assert "sort field 'typo desc'" in " ".join(note.split())
     command = shlex.split(" ".join(error.split()).partition("To create an index: ringhold ")[2])[:9]
     assert run(*command, "--wait")[0] == 0
     try:

@@ -317,7 +317,7 @@ def test_a_filter_has_a_plan_and_pages_in_both_directions(served: Served) -> Non
     form = browser.ask("GET", links_of(refused)["Declare the index…"]).form
     assert browser.post("indexes", name="by_n", prefix=form["prefix"], fields=form["fields"]).status == 303
     wait_until(lambda: browser.get("filter", **asked).status == 200, "the index is built")
-    assert "has the sort field 'typo'" in browser.get("filter", **asked, order="typo").text
+    assert "has the sort field 'n desc'" in browser.get("filter", **asked, order="n desc").text
     pages = [browser.get("filter", **asked, order="-n", count="on")]
     assert "Matches 50 of 110" in pages[0].text
     assert "Reads the index by_n" in pages[0].text

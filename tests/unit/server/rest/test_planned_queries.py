@@ -42,9 +42,9 @@ async def test_tokens_lead_forward_and_back_in_the_order_of_the_query():
 async def test_a_sorted_page_has_its_offset_once():
     async with rest_node() as node:
         await fill(node)
-        given = {"order_by": "m:default=null,-n", "offset": 1, "limit": 2, "explain": "true"}
+        given = {"order_by": "m,-n", "offset": 1, "limit": 2, "explain": "true"}
         first = (await node.ask(query(**given))).json
-        assert (first["explanation"]["sorted_by"], first["explanation"]["skipped"]) == (["m:default=null", "-n"], 1)
+        assert (first["explanation"]["sorted_by"], first["explanation"]["skipped"]) == (["m", "-n"], 1)
         pages = [
             (await node.ask(query(**given, page_token=first[f"{it}_page_token"]))).json for it in ("previous", "next")
         ]
@@ -53,13 +53,13 @@ async def test_a_sorted_page_has_its_offset_once():
 
 
 async def test_an_order_or_a_projection_that_cannot_be_meant_is_refused():
-    claim = {"filter": {}, "prefix": "a/", "allow_scan": True, "order_by": ["typo"], "merge": {"seen": 1}}
+    claim = {"filter": {}, "prefix": "a/", "allow_scan": True, "order_by": ["n desc"], "merge": {"seen": 1}}
     async with rest_node() as node:
         await fill(node)
         assert "warnings" not in (await node.ask(query(order_by="n"))).json
-        for response in (await node.ask(query(order_by="typo")), await node.ask("POST /v1/patch-first", claim)):
-            assert "sort field 'typo'" in response.json["detail"]
-        assert (await node.ask(query(order_by="typo:default=null"))).status == 200
+        for response in (await node.ask(query(order_by="n desc")), await node.ask("POST /v1/patch-first", claim)):
+            assert "sort field 'n desc'" in response.json["detail"]
+        assert (await node.ask(query(order_by="due"))).status == 200
         assert "cannot exclude" in (await node.ask(query(fields="-n"))).json["detail"]
         for key, time in ("1", "2026-01-01T13:00:00+02:00"), ("2", "2026-01-01T12:00:00Z"):
             await node.ask(f"PUT /v1/kv/a/{key}", {"n": 2, "at": time})
