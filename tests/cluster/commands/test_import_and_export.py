@@ -112,7 +112,7 @@ def test_a_program_imports_a_table_and_exports_it(
     events = ImportEvents(bad_line=bad.append, warning=warnings.append)
     with pytest.raises(ImportStopped, match=r"1 bad line not stored \(line 4\); 1 row was replaced") as raised:
         import_file(client, tmp_path / "cities.csv", layout, events=events)
-    assert (raised.value.counts, [row.line for row in bad], warnings) == ((3, 1, 1, 0), [4], [])
+    assert (raised.value.counts, [row.line for row in bad], warnings) == ((3, 1, 1), [4], [])
     assert [match.key for match in client.find("people", start=400_000)] == [b"city/Lyon"]
     before = without_versions(list(client.scan(prefix="city/")))
     assert export_file(client, tmp_path / "all.parquet", prefix="city/", on_progress=progress.append) == (2, 2, 2)
