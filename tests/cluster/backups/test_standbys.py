@@ -60,7 +60,7 @@ def test_descending_indexes_reach_a_standby_and_constrain_a_restore(pair):
     pair.copy()
     assert [each.decoded_index_value for each in pair.target.find("rows")] == [0, 1, 2]
 
-    options = backup.RestoreOptions(prefix=b"seat/1/", to_prefix=b"seat/copy/")
+    options = backup.RestoreOptions(at="latest", prefix=b"seat/1/", to_prefix=b"seat/copy/")
     with pytest.raises(backup.RestoreRefused, match="seats"):
         backup.run_restore(pair.source, backup.plan_restore(pair.source, pair.destination, options))
     assert pair.source.count(prefix="seat/") == 3

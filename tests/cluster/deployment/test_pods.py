@@ -158,7 +158,7 @@ def test_pods_with_tls(tmp_path: Path) -> None:
     (commands,) = re.findall(r"^```sh\n(ringhold certs .*?)^```", guide, re.DOTALL | re.MULTILINE)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "SECRET": str(tmp_path / "secret")}
     subprocess.run(
-        ["sh", "-euc", commands.replace(".default", f".{NAMESPACE}")],
+        ["sh", "-euc", f"NAMESPACE={NAMESPACE}\n{commands}ringhold certs create-user alice"],
         cwd=tmp_path,
         env={**os.environ, **variables},
         check=True,
