@@ -77,6 +77,22 @@ class StoredFloat(float):
         return number
 
 
+class TrackedDocument(dict[str, Any]):
+    """The argument of a migration's function. It remembers which fields the function has asked for by name."""
+
+    def __init__(self, fields: dict[str, Any]) -> None:
+        super().__init__(fields)
+        self.names_read: set[str] = set()
+
+    def __getitem__(self, name: str) -> Any:
+        self.names_read.add(name)
+        return super().__getitem__(name)
+
+    def get(self, name: str, default: Any = None) -> Any:
+        self.names_read.add(name)
+        return super().get(name, default)
+
+
 def encoded_with_digits(value: object) -> Any:
     return msgspec.Raw(value.digits) if isinstance(value, StoredFloat) else encoded_by_hook(value)
 
@@ -136,10 +152,11 @@ class Migration:
     def _migrated(self, record: Record) -> bytes:
         text = record.value
         if self._function is not None:
-            document = self._document(record)
+            document = TrackedDocument(self._document(record))
             result = self._function(document)
             if isinstance(result, self._model):
                 text = self._object_over(self._text(document, record.key), result, record.key)
+                self._check_not_replaced(document.names_read, text, result, record.key)
             elif isinstance(result, dict | None):
                 text = self._text(document if result is None else result, record.key)
             else:
@@ -171,6 +188,14 @@ class Migration:
         text = self._writer.checked(value, record.rewritten, over=record)
         self._writer.check_unknown_fields(key, record)
         return text
+
+    def _check_not_replaced(self, names_read: set[str], text: bytes, value: object, key: bytes) -> None:
+        """Refuse to keep an unknown field that the function has read: a second run would use its stale value."""
+        if kept := sorted(names_read.intersection(parsed(text)).difference(parsed(self._writer.encode(value)))):
+            problem = (
+                "the function has read it, but its object lacks it. Remove it with pop(), or return a dict to keep it"
+            )
+            raise unfit(self._model, kept[0], problem, key)
 
     def _document(self, record: Record) -> dict[str, Any]:
         try:

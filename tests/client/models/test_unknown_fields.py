@@ -658,6 +658,19 @@ async def test_the_writes_of_a_transaction_count_together():
 
 @pytest.mark.long
 @virtual_time
+async def test_a_migration_to_an_object_keeps_no_field_that_it_replaces():
+    """A second run would overwrite later edits with its value. A field that the function ignores stays."""
+    async with client_of() as client:
+        users = client.collection(User, prefix="u/")
+        await client.set("u/1", '{"name":"Ann","city":"","town":"Rome","plan":"pro"}')
+        with pytest.raises(MigrationFailed, match=r"field 'town'.*pop"):
+            await users.migrate(lambda old: User(name=old["name"], city=old.get("town")))
+        await users.migrate(lambda old: User(name=old["name"], city=old.pop("town")))
+        assert json.loads((await client.get("u/1")).value) == {"name": "Ann", "city": "Rome", "plan": "pro"}
+
+
+@pytest.mark.long
+@virtual_time
 async def test_a_migration_to_an_object_drops_only_what_its_function_removes():
     """The model can't load this record, so nothing tells its former names from unknown fields."""
     async with client_of() as client:
