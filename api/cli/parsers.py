@@ -58,7 +58,7 @@ SHARED_OPTIONS = {
 }
 """The options of all client commands. A group passes them to its subcommand, which rejects one that it lacks."""
 
-OVERRIDABLE = ("--output", "--timeout")
+OVERRIDABLE = ("--output", "--timeout", "--log-level", "--log-format")
 """These neither select nor name anything, so a later value may replace an earlier one, such as that of an alias."""
 
 

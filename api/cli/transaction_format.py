@@ -35,7 +35,7 @@ COMPARISON = re.compile(
 UNCHANGED = re.compile(rf"unchanged\(\s*+(?P<token>{QUOTED})\s*+\)")
 NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
-SWITCHES = ("--keep-ttl", "--upsert")
+SWITCHES = ("--keep-ttl", "--literal-names", "--upsert")
 """The options without a value."""
 
 ETCDCTL_VERBS = {"put": "set", "del": "delete"}

@@ -86,7 +86,7 @@ class NodeProcess:
                 "--tls-ca-file": str(self.certificates / "ca.crt"),
             }
         words = [word for flag in flags.items() for word in flag]
-        return ["serve", *words, *self.arguments]
+        return ["serve", *with_last_values([*words, *self.arguments])]
 
     @property
     def secret_file(self) -> Path:
@@ -187,6 +187,16 @@ class NodeProcess:
     @property
     def output(self) -> str:
         return self.log.read_text() if self.log.exists() else ""
+
+
+def with_last_values(words: Sequence[str]) -> list[str]:
+    """Lets a test override a flag by appending it, which the command would refuse."""
+    flags: dict[str, list[str]] = {}
+    for word in words:
+        if str(word).startswith("--"):
+            values = flags[word.partition("=")[0]] = []
+        values.append(word)
+    return [word for values in flags.values() for word in values]
 
 
 def node_processes(folder: Path, count: int, arguments: Sequence[str] = ()) -> list[NodeProcess]:

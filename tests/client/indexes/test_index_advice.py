@@ -365,12 +365,16 @@ async def test_the_advised_index_orders_times():
 @pytest.mark.parametrize(
     ("call", "advice", "created"),
     [
-        (lambda it: listed(it.find("by_x", 1)), "create_index() with fields=['x']", {"name": "by_x", "fields": ["x"]}),
-        (lambda it: listed(it.find("i", 1, where={"y": 2})), "an index on the field", {"name": "y", "fields": ["y"]}),
+        (lambda it: listed(it.find("by_x", 1)), "A lookup names an index", {"name": "by_x", "fields": ["x"]}),
+        (
+            lambda it: listed(it.find("i", 1, where={"y": 2})),
+            "A condition names an index",
+            {"name": "y", "fields": ["y"]},
+        ),
     ],
 )
 @virtual_time
-async def test_the_index_that_a_sample_suggests_ends_the_warning(call, advice, created):
+async def test_declaring_a_missing_index_ends_the_refusal(call, advice, created):
     async with client_of() as client:
         await client.set("1", '{"x": 1, "y": 2, "z": 1}')
         await client.create_index("i", fields=["z"])

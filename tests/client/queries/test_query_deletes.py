@@ -76,5 +76,7 @@ async def test_a_delete_that_may_mean_fewer_records_is_refused():
             for options in ({"filter": None}, {"limit": 0}, {"limit": 1}, {"order_by": "text"}, {"allow_scan": False}):
                 with pytest.raises(InvalidRequest):
                     await source.query(**{"filter": {"text": "a"}, "allow_scan": True, **options}).delete()
-        await client.set("plain", "no JSON")
-        assert await client.query({}, allow_scan=True).delete() == 2
+        await client.set("n/plain", "no JSON")
+        with pytest.raises(InvalidRequest, match="whole_cluster"):
+            await client.query({}, allow_scan=True).delete()
+        assert await client.query({}, prefix="n/", allow_scan=True).delete() == 2

@@ -100,6 +100,7 @@ def test_a_recovered_cluster_is_not_told_to_restore(ringhold: RunCommand, tmp_pa
         for node in nodes:
             node.kill()
         succeed(ringhold, "recover", "--unsafe", "--yes", "--data-dir", str(survivor.data_dir))
+        survivor.arguments = []  # without seeds, as `recover` advises
         survivor.start()
         survivor.wait_until_ready()
         refusal = ringhold("backup", "create", "backups").err

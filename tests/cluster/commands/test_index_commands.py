@@ -95,18 +95,19 @@ def test_a_wrong_definition_is_a_usage_error(run, fields, text):
 
 
 def test_mistyped_names_get_a_note(run):
-    """The commands succeed, because the records may come later."""
+    """An index is created, because the records may come later. A lookup in an unknown one fails."""
     run("set", "typo/1", '{"home": {"city": "Oslo"}}')
     for arguments, note in {
         "index create by_town --prefix typo/ --field home.city --wait": "",
         "index create second --prefix typo/ --field home.cty": "did you mean 'home.city'?",
         "index create third --prefix typos/ --field home.city": "no key starts with 'typos/'",
-        "find by_twon Oslo": "try 'by_town'",
-        "count --index by_twon --group": "try 'by_town'",
         "find by_town Rome": "",
     }.items():
         done = run(*arguments.split())
         assert (done.code, note in done.err, bool(done.err)) == (0, True, bool(note)), arguments
+    for arguments in ("find by_twon Oslo", "count --index by_twon --group"):
+        refused = run(*arguments.split())
+        assert (refused.code, "did you mean 'by_town'" in refused.err) == (2, True), arguments
 
 
 def test_ctrl_c_stops_only_the_waiting(monkeypatch):

@@ -51,7 +51,7 @@ def commands_below(group, path=()):
 
 
 def test_no_command_drops_the_value_of_a_repeated_option() -> None:
-    """Every option that takes one value refuses a second, apart from the format and the timeout."""
+    """Every option that takes one value refuses a second, apart from those that may be overridden."""
     refused = set()
     for path, command in commands_below(PROGRAM.parser_for(None)):
         for option in command.get_params(command.context_class(command)):
