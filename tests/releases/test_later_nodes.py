@@ -136,7 +136,7 @@ def test_a_later_right_is_carried_through(node, later, tmp_path, monkeypatch, ca
         assert json.loads(run("role", "list", "-o", "json").out)["roles"][0]["grants"][0]["right"] == "unknown-99"
         assert run("backup", "create", str(tmp_path / "backups")).code == 0
         assert run("role", "delete", "copy").code == 0
-        restored = run("backup", "restore", str(tmp_path / "backups"), "--yes")
+        restored = run("backup", "restore", str(tmp_path / "backups"), "--with-users", "--yes")
         assert restored.code == 0, restored.err
         assert [each.grants for each in client.admin.list_access().roles] == [(grant,), (grant,)]
     assert later.releases == {__version__}

@@ -186,7 +186,13 @@ def test_a_single_node_stays_ready_if_a_joining_node_dies() -> None:
 
     async def scenario(cluster: HealingCluster) -> None:
         await cluster.start(heal_after_s=0)
-        first, joining = cluster.machines[0], await cluster.join()
+        (first,) = cluster.machines
+        await first.stop()
+        first.environment = replace(first.environment, seeds=(first.http_address, "n2:50052"))
+        first.bootstrap_expect = 0
+        first.health_reports.clear()
+        first.boot()
+        joining = await cluster.join()
         cluster.kill(joining.name)
         await cluster.wait_until(lambda: first.node.replication.liveness.is_isolated)
         await pass_time(1)

@@ -346,7 +346,7 @@ class ModelIndex:
     def check_definition(self, found: DeclaredIndex) -> None:
         """Raises ChangeRefused unless an existing index finds the records that the model writes."""
         wanted = self.definition
-        if self.takes_same_values(found):
+        if self._is_identical(found) or self.takes_same_values(found):
             check_zones(found, wanted.texts, REBUILD)
             return
         remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
@@ -357,6 +357,11 @@ class ModelIndex:
         elif self.is_sharded_as(found):
             remedy = "It belongs to a collection with a shard key: give this collection the same shard_key"
         raise ChangeRefused(Reason.CHANGE_REFUSED, f"{self.difference_from(found)}. {remedy}")
+
+    def _is_identical(self, found: DeclaredIndex) -> bool:
+        """Compares the fields as strings, so that it also works for the rules of a later release."""
+        has_fields = [*map(by_name, found.fields)] == [*map(by_name, self.fields_under(max(LATEST_RULES, found.rules)))]
+        return has_fields and self._has_same_records(found) and self._has_same_directions(found)
 
     def takes_same_values(self, found: DeclaredIndex) -> bool:
         return self.is_served_by(found) or self._lacks_only_zone(found)
@@ -371,7 +376,7 @@ class ModelIndex:
         That alone must not stop an application: during a deployment, the index can fit only one of two models.
         """
         fields = self.fields_under(max(latest_rules, found.rules))
-        return self.is_served_by(found) and [*map(by_name, found.fields)] != [*map(by_name, fields)]
+        return [*map(by_name, found.fields)] != [*map(by_name, fields)] and self.is_served_by(found)
 
     def difference_from(self, found: DeclaredIndex) -> str:
         wanted = self.definition

@@ -79,6 +79,8 @@ def test_one_of_three_nodes_is_recovered(tmp_path: Path, engine: str) -> None:
         assert ended.returncode == 0, ended.stderr
         assert "may be lost; the copies on" in ended.stdout
         assert "Never start these nodes again" in ended.stdout
+        assert "without --seeds" in " ".join(ended.stdout.split())
+        survivor.arguments = ["--engine", engine]
         start_and_wait([survivor])
         check_everything(survivor)
         check_old_client(running, survivor)

@@ -16,6 +16,7 @@ from ringhold.api.backup import (
 )
 from ringhold.api.backup.contents import SERIES_HEAD, ArchivedRecord
 from ringhold.api.backup.continuous.following import last_stored
+from ringhold.api.backup.continuous.moments import LATEST_MS
 from ringhold.api.backup.continuous.states import chain_at
 from ringhold.api.backup.envelope import wrap
 from ringhold.api.cli.views.restore_points import series_json, series_lines
@@ -70,7 +71,7 @@ def changed_contents(choices: Choices) -> dict[str, bytes]:
 def check(data: bytes) -> None:
     """A state can be read, or raises BackupError. The series can always be listed."""
     choices = Choices(data)
-    at_ms = choices.pick((20, 15, 5, 10**12))
+    at_ms = choices.pick((20, 15, 5, LATEST_MS))
     contents = changed_contents(choices)
     destination = BackupDestination("unused")
     destination.store = MemoryStore({path: wrap(path, content, None) for path, content in contents.items()})

@@ -253,7 +253,7 @@ class ListClient(TransactionClient):
         self._history.other_keys.add(key)
         if key in known:
             return Set(key, json.dumps(dict.fromkeys([*elements_in(known[key]), element], 0)))
-        return Patch(key, {element: 0}, upsert=True)
+        return Patch(key, {element: 0}, upsert=True, literal_names=True)
 
     async def _send_new(self, sent: SentRequest) -> None:
         try:
