@@ -304,7 +304,10 @@ class AccessRules:
             if token.user not in users:
                 raise InvalidAccessRules(f"there is no user {token.user}")
         if self.users and not any(ADMIN_ROLE.name in user.roles for user in self.users):
-            raise InvalidAccessRules(f"at least one user must have the role {ADMIN_ROLE.name}")
+            raise InvalidAccessRules(
+                f"at least one user must have the role {ADMIN_ROLE.name}: "
+                f"first run `ringhold user create NAME --role {ADMIN_ROLE.name}`"
+            )
         if (size := len(msgspec.json.encode(self._document_without_sessions()))) > ACCESS_BYTES_MAX:
             raise InvalidAccessRules(
                 f"users, roles and tokens take {size} bytes, at most {ACCESS_BYTES_MAX} are allowed: delete some"

@@ -28,7 +28,10 @@ PAGES_IN_FLIGHT_MAX = 6
 RENEWAL_CHECK_S = 1.0
 """How often a thread checks whether the snapshot's lease is due, and so how soon it repeats a renewal that failed."""
 
-WITHOUT_SNAPSHOT = "--no-consistent exports without a snapshot, and so may copy part of a concurrent transaction"
+WITHOUT_SNAPSHOT = (
+    "--no-consistent (in Python, consistent=False) exports without a snapshot, "
+    "and so may copy part of a concurrent transaction"
+)
 
 RecordPages: TypeAlias = Generator[ExportPage, None, None]
 NextPage: TypeAlias = Callable[[], ExportPage | None]

@@ -377,7 +377,9 @@ def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list
             by_alias = [each.name for each in fields if each.stored_name == name]
             known = dict.fromkeys(each.name for each in fields)
             advice = suggestion(name, known, by_alias)
-            if steps and name.isdigit() and any(map(is_array, alternatives(steps[-1][-1].annotation))):
+            if name.startswith("$") and not by_alias:
+                advice = "; a path has no operators. In a patch, name the fields themselves, or use add= or append="
+            elif steps and name.isdigit() and any(map(is_array, alternatives(steps[-1][-1].annotation))):
                 advice += ". Only a filter takes a position in a list: to change an element, use update()"
             elif depth > 1 and not known and any(map(is_mapping, element_types(steps[-2][-1].annotation))):
                 advice += f". A dot within a name needs a backslash: {names[depth - 1]}\\.{name}"

@@ -74,7 +74,7 @@ def root(nodes: Sequence[NodeProcess]) -> str:
     """The token of the first user, who is an administrator."""
     with Client([node.grpc for node in nodes]) as client:
         assert client.whoami().user == ""
-        with pytest.raises(ChangeRefused, match="at least one user must have the role admin"):
+        with pytest.raises(ChangeRefused, match=r"must have the role admin.*--role admin"):
             client.admin.create_user("shop")
         return client.admin.create_user("root", roles=["admin"])
 

@@ -101,7 +101,7 @@ def test_queries_and_watches_have_only_the_keys_of_their_user(clients: dict[str,
 def test_a_tenant_exports_without_a_snapshot(clients: dict[str, Client]) -> None:
     """The refusal names the option, and not the permission that would expose the other tenants."""
     clients["ann"].set("ann/exported/1", "")
-    with pytest.raises(AccessDenied, match="--no-consistent") as refused:
+    with pytest.raises(AccessDenied, match=r"--no-consistent.*consistent=False") as refused:
         export_file(clients["ann"], BytesIO(), prefix="ann/exported/")
     assert "backup" not in str(refused.value)
     assert export_file(clients["ann"], BytesIO(), prefix="ann/exported/", consistent=False).records == 1

@@ -185,6 +185,7 @@ def test_a_mistyped_field_is_named(orders, client):
     wrong.home.floor, strange.visits = "high", object()
     for call, text in [
         (lambda: orders.patch("1", {"home.zipcode": "1"}), "home has no field 'zipcode'; did you mean 'zip_code'"),
+        (lambda: orders.patch("1", {"$set": {"visits": 1}}), "a path has no operators"),
         (lambda: orders.patch("1", {"visits": "many"}), "field 'visits'"),
         (lambda: orders.patch("1", {"note": NOON}), "field 'note'"),
         (lambda: orders.patch("1", {"created": None}), "field 'created'"),
