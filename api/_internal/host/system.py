@@ -194,6 +194,11 @@ def unblock_signal(number: signal.Signals) -> None:
         signal.pthread_sigmask(signal.SIG_UNBLOCK, [number])
 
 
+def control_device(descriptor: int, request: int, argument: bytes) -> None:
+    """Make an `ioctl` request. Only nodes call it, and they do not run on Windows. Raises OSError."""
+    fcntl.ioctl(descriptor, request, argument)
+
+
 def around_forks(*, before: Callable[[], None], in_parent: Callable[[], None], in_child: Callable[[], None]) -> None:
     """Call these functions at each fork of this process. Windows has no forks."""
     if hasattr(os, "register_at_fork"):

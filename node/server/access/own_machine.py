@@ -8,6 +8,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from ....api._internal.host.system import control_device
 from ....api._internal.wire.addresses import is_ip, is_loopback
 from ...peers.unauthenticated_callers import host_of
 
@@ -77,12 +78,12 @@ def rows_of(table: Path) -> list[list[str]]:
 
 def driver_of(interface: str) -> str:
     """The name of a network interface's driver, as `ethtool --driver` shows it; empty if it reports none."""
-    import fcntl  # only Linux gets here
-
     answer = ctypes.create_string_buffer(struct.pack("I", ETHTOOL_GDRVINFO), DRIVER_INFO_BYTES)
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as any_socket:
-            fcntl.ioctl(any_socket, SIOCETHTOOL, struct.pack("16sP16x", interface.encode(), ctypes.addressof(answer)))
+            control_device(
+                any_socket.fileno(), SIOCETHTOOL, struct.pack("16sP16x", interface.encode(), ctypes.addressof(answer))
+            )
     except OSError:
         return ""
     return answer.raw[4:].partition(b"\0")[0].decode()

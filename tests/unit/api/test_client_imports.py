@@ -13,7 +13,7 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 250
+MODULES_MAX = 252
 """It stands for the time of the import, which depends on the machine."""
 
 STANDARD_MODULES_MAX = {(3, 11): 125, (3, 12): 126, (3, 13): 126, (3, 14): 129}

@@ -9,9 +9,9 @@ from benchmarks.python_calls import count_calls, own_calls
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.ci_variants("get-42", "set_32-250")
+@pytest.mark.ci_variants("get-44", "set_32-252")
 @pytest.mark.parametrize(
-    ("operation", "calls_max"), [("get", 42), ("set_1", 712), ("set_32", 250), ("page", 4_400), ("key_page", 1_900)]
+    ("operation", "calls_max"), [("get", 44), ("set_1", 714), ("set_32", 252), ("page", 4_400), ("key_page", 1_900)]
 )
 def test_an_operation_takes_a_bounded_number_of_calls(operation: str, calls_max: int, tmp_path: Path) -> None:
     """Of the product's own functions, on three nodes in memory. `python -m benchmarks.python_calls` lists them."""

@@ -17,6 +17,7 @@ FOR_CLIENTS = {"matches": {1}, "entries": {2}, "patched": {3, 4}, "field": {2}, 
 """The methods that run a computation to its end, with the numbers of their arguments."""
 
 MAY_FINISH = {
+    "api/_internal/documents/patch_names.py: check_names": "for clients",
     "api/_internal/slicing.py: finished": "for clients",
     "api/_internal/aggregates/results.py: by": "for clients",
     "api/_internal/documents/merge_patch.py: field": "for clients",
