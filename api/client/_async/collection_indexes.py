@@ -17,7 +17,7 @@ from ...errors import (
     Unsupported,
     format_key,
 )
-from .._core.declared_indexes import DeclaredIndex, IndexListing, definition_of, is_understood
+from .._core.declared_indexes import MAY_BE_READY, DeclaredIndex, IndexListing, definition_of, is_understood
 from .._core.wire import CheckedFilter, CheckedTuple
 from .._core.zone_advice import with_model_remedy
 from .._models.clock_gaps import SKIPPED, has_gaps
@@ -86,8 +86,8 @@ class AsyncCollectionIndexes:
         if check_records and self._indexes:
             # This comes before the build, so that a refusal changes nothing and the next call repeats it.
             names = [each.definition.name for each in self._indexes.values()]
-            built = ("READY", "UNKNOWN")  # a partition that is silent for a moment is no reason to read all records
-            will_build = wait and not all(each in existing and existing[each].state in built for each in names)
+            # A partition that is silent for a moment is no reason to read all records.
+            will_build = wait and not all(each in existing and existing[each].state in MAY_BE_READY for each in names)
             if not await self._check_old_records(self._indexes.values(), listing, timeout):
                 with suppress(AccessDenied):  # a user may have permissions for a part of the records only
                     await self._check_records(existing, None if will_build else SAMPLE_RECORDS, timeout)

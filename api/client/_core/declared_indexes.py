@@ -38,6 +38,7 @@ class DeclaredIndexState(StrEnum):
 
 
 STATES = {indexes_pb2.IndexState.Value(f"INDEX_STATE_{each}"): each for each in DeclaredIndexState}
+MAY_BE_READY = ("READY", "UNKNOWN")
 MAY_BE_BUILDING = (DeclaredIndexState.BUILDING, DeclaredIndexState.UNKNOWN)
 
 

@@ -18,7 +18,7 @@ from simulation.checkers.history import History
 from support.load import PAUSE_S, running_load
 from support.lost_disks import NO_BALLAST, stop
 from support.nodes import READY_TIMEOUT_S, NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
-from support.ports import free_ports
+from support.ports import are_free, free_ports
 from support.releases import RELEASE_0_11, Release
 
 from ringhold import ChangeRefused, Client, RingholdError
@@ -83,6 +83,8 @@ class GrownCluster:
     nodes: Sequence[NodeProcess]
 
     def copy_to(self, folder: Path) -> list[NodeProcess]:
+        ports = [int(node.grpc.rpartition(":")[2]) + step for node in self.nodes for step in range(4)]
+        wait_until(partial(are_free, ports), "the processes of the previous test's killed supervisor have ended")
         shutil.copytree(self.folder, folder, ignore=shutil.ignore_patterns("ballast", "*.log"), dirs_exist_ok=True)
         return [replace(node, data_dir=folder / node.name, process=None) for node in self.nodes]
 
