@@ -10,6 +10,7 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from .._internal.wording import worded
 from ..client import Client
 from ..errors import RingholdError
 from .checkpoints import RULES, CheckpointFile, ImportPosition
@@ -232,7 +233,8 @@ class ImportRun:
 
     def _count_repeats(self, keys: RepeatedKeys) -> tuple[int, str]:
         """The number of replaced rows, and the problem to report unless repeated keys are allowed."""
-        allow = "add --allow-repeated-keys to keep the last row of each key"
+        option = worded(python="pass allow_repeated_keys=True", command="add --allow-repeated-keys")
+        allow = f"{option} to keep the last row of each key"
         try:
             count, first = keys.count(set(self._bad.lines))
         except OSError as error:
@@ -242,7 +244,11 @@ class ImportRun:
         if first is None:
             return 0, ""
         rows = "1 row was" if count == 1 else f"{count} rows were"
-        remedy = f"name a further --key, use --number-rows, or {allow}" if self._layout.keys else allow
+        other_keys = worded(
+            python="add a field to the layout's keys, use number_rows=True",
+            command="name a further --key, use --number-rows",
+        )
+        remedy = f"{other_keys}, or {allow}" if self._layout.keys else allow
         example = f"line {first.line} has the key of line {first.earlier}"
         return count, f"{rows} replaced by a later one with the same key ({example}): {remedy}"
 

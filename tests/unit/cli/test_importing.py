@@ -19,7 +19,7 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold import Client
-from ringhold.api.bulk import ImportEvents, ImportStop, ImportStopped, import_file, loading, repeated_keys
+from ringhold.api.bulk import FileLayout, ImportEvents, ImportStop, ImportStopped, import_file, loading, repeated_keys
 from ringhold.api.bulk import importing as importing_module
 from ringhold.api.bulk.importing import BadLines, load_records, partial_result_text
 from ringhold.api.bulk.loading import Loader, line_ranges
@@ -466,10 +466,21 @@ def test_repeated_keys_fail_unless_they_are_allowed(ringhold: RunCommand, cluste
     ended = ringhold(*command, "--key", "name", stdin=table)
     assert (ended.code, ended.out) == (1, b"imported 3 rows as 2 records, 0 bad lines\n")
     assert "1 row was replaced by a later one with the same key (line 4 has the key of line 2)" in ended.err
+    assert "name a further --key, use --number-rows, or add --allow-repeated-keys to" in ended.err
     ended = ringhold(*command, "--key", "name", "--allow-repeated-keys", "-o", "json", stdin=table)
     assert (ended.code, json.loads(ended.out)["replaced"]) == (0, 1)
     assert ringhold(*command, "--key", "name", "--key", "land", "--prefix", "city/", stdin=table).code == 0
     assert sorted(cluster.store.rows) == [b"Lyon", b"Paris", b"city/Lyon/FR", b"city/Paris/FR", b"city/Paris/US"]
+
+
+def test_python_is_told_the_argument_that_allows_repeated_keys(cluster: FakeCluster, tmp_path: Path) -> None:
+    """The error names no option of the command."""
+    file, layout = tmp_path / "cities.csv", FileLayout(keys=["name"])
+    file.write_text("name,land\nParis,FR\nParis,US\n")
+    with Client(cluster.endpoints) as client:
+        with pytest.raises(ImportStopped, match="number_rows=True, or pass allow_repeated_keys=True"):
+            import_file(client, file, layout)
+        assert import_file(client, file, layout, allow_repeated_keys=True).replaced == 1
 
 
 @pytest.mark.long
