@@ -7,6 +7,7 @@ from typing import Any
 
 import msgspec
 
+from .exact_decimals import Place, decimals_of, with_exact_decimals
 from .model_annotations import decoded_class, explained, of_model
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
@@ -28,17 +29,20 @@ COMPUTING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, Arithmet
 
 
 @lru_cache(MODELS_CACHED_MAX)
-def _loading_of(model: type) -> tuple[tuple[StoredComputed, ...], bool, Any]:
-    return stored_computed(model), is_pydantic(model), decoded_class(model)
+def _loading_of(model: type) -> tuple[tuple[StoredComputed, ...], bool, Any, Place | None]:
+    computed, uses_pydantic = stored_computed(model), is_pydantic(model)
+    return computed, uses_pydantic, decoded_class(model), decimals_of(model, by_name=True) if uses_pydantic else None
 
 
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
     text = text.removeprefix(BOM_UTF8)  # an index finds such a record
     try:
-        computed_fields, uses_pydantic, kind = _loading_of(model)
+        computed_fields, uses_pydantic, kind, decimals = _loading_of(model)
         for computed in computed_fields:
             text = computed.hidden_in(text)
+        if decimals is not None:
+            text = with_exact_decimals(text, decimals)
         if uses_pydantic:
             return model.model_validate_json(text, by_alias=True, by_name=True)
         if rounds_up(text):

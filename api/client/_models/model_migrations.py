@@ -165,7 +165,7 @@ class Migration:
                 raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
         loaded = LoadedRecord(stored=text, load=partial(load_model, self._model, key=record.key))
         self._writer.checked(loaded.value, loaded.rewritten, over=loaded)
-        # The check comes first, because pydantic reads more digits of a Decimal once it is stored as a string.
+        # The check comes first, because pydantic may read more digits of a Decimal once it is stored as a string.
         migrated = with_computed(self._model, loaded.migrated())
         load_model(self._model, migrated, record.key)  # the further digits may violate a constraint
         self._writer.check_unknown_fields(record.key, loaded)

@@ -11,6 +11,7 @@ from typing_extensions import is_typeddict
 
 from ...._internal.documents.precision import is_respelling
 from ...._internal.values.paths import MISSING
+from ..exact_decimals import decimals_of, with_exact_decimals
 from ..model_objects import SCALARS, Path, key_text
 from ..models import (
     ModelField,
@@ -296,7 +297,9 @@ class WrittenPart:
             with suppress(*LOADING_ERRORS, NameError, RuntimeError):  # the type may need the model's namespace
                 if self.within is None:
                     return list(msgspec.json.decode(text, type=GenericAlias(list, (kind,)), dec_hook=decoded_by_hook))
-                if found := adapter_of_kind(self.within, kind).validate_json(text, by_alias=True, by_name=True):
+                adapter = adapter_of_kind(self.within, kind)
+                exact = with_exact_decimals(text, decimals_of(adapter, by_name=True))
+                if found := adapter.validate_json(exact, by_alias=True, by_name=True):
                     return list(found)
         return []
 
