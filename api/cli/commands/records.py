@@ -14,7 +14,7 @@ from ...errors import format_key
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, read_input
+from ..options import ClientOptions, as_bytes, read_input, without_wildcard
 from ..output import (
     OutputFormat,
     OutputView,
@@ -240,6 +240,7 @@ def delete_records(
         raise UsageError(f"{'--dry-run' if dry_run else '--filter'} needs --prefix, or --from and --to")
     if if_present and if_version:
         raise UsageError("give only one of --if-present and --if-version")
+    without_wildcard(keys.prefix)
     name = None if key is None else as_bytes(key)
     selection = {**keys.arguments(), "filter": filter, "whole_cluster": whole_cluster}
     with options.connect() as client:

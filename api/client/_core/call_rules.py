@@ -67,14 +67,17 @@ def ends_in_word(prefix: bytes) -> bool:
     return category(last)[0] in "LNM"
 
 
-def check_index_prefix(prefix: object, view: bytes = b"") -> None:
-    """Refuses a str that ends in a wildcard, or repeats the prefix of its `view`: the index would miss all records."""
-    if not isinstance(prefix, str):
-        return
-    if prefix.endswith(WILDCARD_ENDS):
+def check_no_wildcard(prefix: object) -> None:
+    """Refuses a str that ends in a wildcard. An index would miss all records, and a deletion would leave them."""
+    if isinstance(prefix, str) and prefix.endswith(WILDCARD_ENDS):
         message = f"the prefix {prefix!r} is not a pattern: omit the wildcard. {_AS_BYTES}"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-    if view.endswith((b"/", b":")) and to_bytes("prefix", prefix) == view:
+
+
+def check_index_prefix(prefix: object, view: bytes = b"") -> None:
+    """Refuses a str that ends in a wildcard, or repeats the prefix of its `view`: the index would miss all records."""
+    check_no_wildcard(prefix)
+    if isinstance(prefix, str) and view.endswith((b"/", b":")) and to_bytes("prefix", prefix) == view:
         message = f"a view or a collection adds its own prefix {prefix!r}, so omit it. {_AS_BYTES}"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 

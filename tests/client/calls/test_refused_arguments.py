@@ -41,7 +41,7 @@ SELECTIONS = [
     lambda it, prefix: it.count(prefix=prefix),
     lambda it, prefix: it.query(prefix=prefix).exists(),
     lambda it, prefix: it.aggregate({}, prefix=prefix, allow_scan=True),
-    lambda it, prefix: it.delete_range(prefix=prefix, dry_run=True),
+    lambda it, prefix: it.delete_range(prefix=prefix.encode(), dry_run=True),
     lambda it, prefix: it.patch_matches({}, {"n": 1}, prefix=prefix, allow_scan=True),
     lambda it, prefix: it.transaction(lambda txn: txn.query(prefix=prefix).count()),
     lambda it, prefix: it.watch(prefix=prefix),
@@ -51,7 +51,7 @@ SELECTIONS = [
 
 @pytest.mark.long
 @virtual_time
-async def test_a_prefix_from_data_is_literal_and_only_an_index_needs_it_as_bytes():
+async def test_a_prefix_from_data_is_literal_and_only_an_index_or_a_deletion_needs_bytes():
     async with client_of(1) as client:
         view = client.namespace("v/")
         for records, prefix in (client, "a/*"), (view, "a:%"), (view, "v/"):

@@ -80,6 +80,12 @@ def test_a_repetition_is_found_in_every_position(ringhold: RunCommand, words: li
     assert ringhold("get", "k").code == 0
 
 
+def test_a_deletion_takes_no_wildcard_for_a_prefix(ringhold: RunCommand) -> None:
+    """It would succeed, and leave the records."""
+    ended = ringhold("delete", "--prefix", "doc/*", "--yes")
+    assert (ended.code, "not a pattern" in ended.err) == (2, True)
+
+
 def test_a_repetition_that_drops_nothing_is_accepted(ringhold: RunCommand) -> None:
     assert ringhold("set", "k", "v", "--ttl", "1h", "--ttl", "1h", "--index", "a=1", "--index", "a=2").code == 0
     assert ringhold("set", "--index", "a=1", "--", "--ttl", "--ttl").code == 0
