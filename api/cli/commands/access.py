@@ -34,7 +34,7 @@ IfExists = Annotated[bool, option("--if-exists", "Succeed even if it does not ex
 app = Commands("Access")
 user = app.group(
     "user",
-    "Manage users. Without users, those whom a node trusts may do everything.",
+    "Manage users. Without any, `trust` decides who gets in.",
     "ringhold user create root --role admin",
     "ringhold user list",
 )

@@ -3,6 +3,7 @@
 tests/external/integrations has each operation of Django.
 """
 
+import shutil
 import subprocess
 import sys
 
@@ -62,7 +63,7 @@ def test_endpoints_of_two_clusters(ringhold_cluster, ringhold_client):
 
 
 def test_a_cluster_that_is_recovered_from_one_node(tmp_path):
-    """The two lost nodes are still among the endpoints."""
+    """A lost node is still among the endpoints."""
     with LocalCluster(3, parent_dir=tmp_path) as cluster:
         connections = [process_connection(",".join(cluster.endpoints), 60 + number) for number in range(6)]
         for connection in connections:
@@ -73,6 +74,7 @@ def test_a_cluster_that_is_recovered_from_one_node(tmp_path):
         subprocess.run(
             [sys.executable, "-m", "ringhold", "recover", "--data-dir", survivor, "--unsafe", "--yes"], check=True
         )
-        cluster.restart("node-2")
+        shutil.rmtree(survivor.with_name("node-1"))
+        cluster.restart("node-1", "node-2")  # a sole member waits for a seed, even an empty one
         for number, connection in enumerate(connections, 1):
             assert connection.run(lambda client: client.increment("key")) == number

@@ -165,6 +165,7 @@ def test_partitions_without_a_replica(tmp_path: Path) -> None:
         ended = run_ringhold("recover", "--unsafe", "--yes", *folders([survivor]))
         assert ended.returncode == 0, ended.stderr
         assert "requests fail with DATA_LOSS" in ended.stdout
+        survivor.arguments = []  # without seeds, as `recover` advises
         start_and_wait([survivor])
         with Client([survivor.grpc], timeout=1.0) as client:
             assert {client.get(key).value for key in kept} == {KEYS[key] for key in kept}
