@@ -19,8 +19,10 @@ from .hashing import check_partition_count
 from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
-FEATURE_LEVEL = 8
-"""The highest feature level that this release supports. docs/operate/upgrade-older.md lists what each level enables."""
+FEATURE_LEVEL = 9
+"""The highest feature level that this release supports. feature_levels.py says what it enables."""
+FEATURE_LEVEL_MIN = 8
+"""The lowest level of the nodes that this release runs beside. A node uses its features whatever the topology says."""
 
 SYSTEM_VOTER_COUNTS = (1, 3, 5)
 EPOCH_MAX = 2**63 - 1
