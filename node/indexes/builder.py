@@ -21,7 +21,6 @@ from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex, StepRecord
-from ...ring.feature_levels import COVERED_COUNTS_LEVEL, EMPTY_BUILDS_LEVEL, LARGE_STEPS_LEVEL, SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..replication.pacer import Job
@@ -53,8 +52,8 @@ STEP_RECORDS_MAX = 256
 STEP_BYTES_MAX = 256 * KIB
 """What a step reads. Raising them saves commits, and delays the commands of clients for longer."""
 SMALL_STEP_RECORDS_MAX = 64
-"""The limit while clients write, whose commands wait behind a step on every replica. Also for replicas of earlier
-releases, which apply steps more slowly, and for claims, which must fit into one command."""
+"""The limit while clients write, whose commands wait behind a step on every replica. Also for claims, which must
+fit into one command."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
 
@@ -73,8 +72,6 @@ class IndexBuilder:
         self, *, context: NodeContext, replication: Replication, submitter: Submitter, quotas: BuildQuotas
     ) -> None:
         self.records = 0
-        self.may_survey = False
-        self.may_survey_nesting = False
         self._context = context
         self._replication = replication
         self._groups = replication.groups
@@ -91,13 +88,6 @@ class IndexBuilder:
     def unfinished_partitions(self) -> int:
         return len(self._unfinished)
 
-    def set_feature_level(self, level: int) -> None:
-        enabled = level >= SURVEYS_LEVEL, level >= COVERED_COUNTS_LEVEL
-        if enabled > (self.may_survey, self.may_survey_nesting):  # the level has enabled more
-            self.may_survey, self.may_survey_nesting = enabled
-            for group in self._groups.group_ids:
-                self.wake(group)
-
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
         if self._has_work(group) or self._needs_survey(group):
@@ -110,11 +100,10 @@ class IndexBuilder:
         return self._groups.is_leader(group) and self._groups.state_machine(group).state.has_unfinished_index
 
     def _needs_survey(self, group: int) -> bool:
-        if not self.may_survey or not self._groups.is_leader(group):
+        if not self._groups.is_leader(group):
             return False
         state = self._groups.state_machine(group).state
-        lacks_nesting = self.may_survey_nesting and state.nesting_survey != DONE
-        return bool(state.catalog_stamp) and (state.survey != DONE or lacks_nesting)
+        return bool(state.catalog_stamp) and (state.survey != DONE or state.nesting_survey != DONE)
 
     async def _run(self) -> None:
         """Take rounds until all is done. They stay in the same partitions, so each step announces the last commit."""
@@ -164,11 +153,8 @@ class IndexBuilder:
             if (index := load_copy(engine, group).unfinished) is None:
                 return False
             room = self._quotas.room_for_step(index.entry, machine.state.mode)
-            level = self._context.topology_store.topology.feature_level
             records_max = self._records_max(index)
-            step = await with_pauses(
-                next_step(engine, group, stamp, index, room, level, records_max), work_max=SLICE_WORK_MAX
-            )
+            step = await with_pauses(next_step(engine, group, stamp, index, room, records_max), work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
             unfit = [record.key for record in step.records[:] if record.problem]
@@ -208,20 +194,14 @@ class IndexBuilder:
         engine, machine = self._context.engine, self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine)
         state = machine.state
-        covers_nesting = state.nesting_survey != NOT_BEGUN
-        if state.survey == NOT_BEGUN or (self.may_survey_nesting and not covers_nesting):
+        if NOT_BEGUN in (state.survey, state.nesting_survey):
             # A row that is read before this command could change unnoted.
-            command = IndexCommand(begins_survey=True, begins_nesting_survey=self.may_survey_nesting)
+            command = IndexCommand(begins_survey=True, begins_nesting_survey=True)
         else:
             try:
                 outline = machine.indexes.outline(engine)
                 steps = next_survey_step(
-                    engine,
-                    group,
-                    outline,
-                    state.survey_position,
-                    covers_nesting=covers_nesting,
-                    covers_arrays=state.survey != DONE,
+                    engine, group, outline, state.survey_position, covers_arrays=state.survey != DONE
                 )
                 command = IndexCommand(survey_step=await with_pauses(steps))
             except Damaged as error:
@@ -240,10 +220,6 @@ class IndexBuilder:
             raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error
 
     async def _propose(self, group: int, index: LocalIndex, step: IndexStep) -> None:
-        if self._context.topology_store.topology.feature_level < EMPTY_BUILDS_LEVEL:
-            step.records_without_entries = step.records_filtered_out = 0
-        if step.has_gap and step.id not in self._groups.state_machine(group).state.gapless_indexes:
-            step.has_gap = False  # below feature level 6 no index is tracked, and replicas may not know the field
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         stored_bytes = _stored_bytes(step, command)
         mutations = max(1, len(step.records))
@@ -262,17 +238,15 @@ def next_step(
     stamp: int,
     index: LocalIndex,
     room: BuildRoom | None = None,
-    level: int = LARGE_STEPS_LEVEL,
     records_max: int = STEP_RECORDS_MAX,
 ) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
-    It reads all its rows before the first pause. `level` is the feature level of the cluster.
+    It reads all its rows before the first pause.
     """
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(index.entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
-    is_small = level < LARGE_STEPS_LEVEL or _takes_claims(index)
-    limit = min(records_max, STEP_RECORDS_MAX, SMALL_STEP_RECORDS_MAX if is_small else records_max)
+    limit = min(records_max, STEP_RECORDS_MAX, SMALL_STEP_RECORDS_MAX if _takes_claims(index) else records_max)
     rows = reader.scan(start, end, limit=limit, bytes_max=STEP_BYTES_MAX)
     return (yield from StepDraft(stamp=stamp, index=index, room=room or BuildRoom()).fill(rows))
 

@@ -5,11 +5,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
-from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
+from ...api.errors import DataLoss, RingholdError, Unavailable
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ...ring.feature_levels import GAPLESS_INDEXES_LEVEL, INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..peers.exchange import RequestLost
@@ -22,13 +20,13 @@ from ..runtime.slices import Slice
 from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.declared_indexes import key_of_entry
-from ..statemachine.levels import not_enabled
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.keyspace import Bounds, index_range
 from .builder import IndexBuilder, is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
+SMALL_CATALOG_INDEXES_MAX = 32
 REMOVED_AT_ONCE = 16
 """The expired records to remove with entries under a requested name. Their rows are read without a pause (P8)."""
 
@@ -41,11 +39,6 @@ class Catalogs:
         self._router = router
         self._replica_set = replica_set
         self._builder = builder
-
-    def check_enabled(self, needed_level: int = INDEXES_LEVEL) -> None:
-        topology = self._context.topology_store.current
-        if (level := topology.feature_level if topology else 1) < needed_level:
-            raise not_enabled(needed_level, level)
 
     async def read(self, groups: Iterable[int], deadline: float) -> dict[int, CatalogCopy]:
         return await self._catalogs(groups, CatalogRequest(), deadline)
@@ -75,7 +68,7 @@ class Catalogs:
         return await self._catalogs(groups, request, deadline)
 
     async def keys_with_entries(self, groups: Iterable[int], name: str, deadline: float) -> list[bytes]:
-        """One key from each group in which a live record has an entry under the name; b"" from a node of 0.2.0.
+        """One key from each group in which a live record has an entry under the name.
 
         The other groups remove their expired records that have such entries.
         """
@@ -159,7 +152,7 @@ class Catalogs:
         machine = groups.state_machine(group) if groups.is_leader(group) else None
         if not isinstance(machine, RecordStateMachine):
             return
-        if len(machine.indexes.outline(self._context.engine).ids) > FIRST_DEFINITIONS_MAX:
+        if len(machine.indexes.outline(self._context.engine).ids) > SMALL_CATALOG_INDEXES_MAX:
             await next_slice()
             if not groups.is_leader(group):
                 raise self._replica_set.not_leader(group)
@@ -181,15 +174,9 @@ class Catalogs:
     def _command(self, request: CatalogRequest) -> bytes:
         """Check a catalog and build its command, because a replica would stop at one that it can't read (P11)."""
         try:
-            self.check_enabled()
-        except RingholdError as error:  # the sender has learned of the level first, and tries again
-            raise error_for(Reason.NOT_READY, error.message) from error
-        try:
             catalog = parse_catalog(request.catalog)
         except ValueError as error:
             raise RingholdError("UNKNOWN_REQUEST", f"the catalog is invalid: {error}") from error
         command = IndexCommand(catalog=catalog, expected_version=request.expected_version)
-        command.begins_survey = self._builder.may_survey
-        command.begins_nesting_survey = self._builder.may_survey_nesting
-        command.tracks_gaps = self._context.topology_store.topology.feature_level >= GAPLESS_INDEXES_LEVEL
+        command.begins_survey = command.begins_nesting_survey = command.tracks_gaps = True
         return encode_index_command(command)

@@ -9,7 +9,6 @@ from collections.abc import Collection, Container, Iterable, Sequence
 
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...ring.feature_levels import FAILED_INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..replication.groups import Groups
@@ -86,8 +85,7 @@ class CatalogCoordinator:
             outlines = outlines_of(copies.values())
             left = ids_in(outlines, (*MAINTAINED, NAME_TAKEN, DROPPING))
             kept = [entry for entry in catalog.entries if not entry.is_dropped or entry.id in left]
-            may_mark = self._context.topology_store.topology.feature_level >= FAILED_INDEXES_LEVEL
-            failed = newly_failed(kept, outlines) if may_mark else []
+            failed = newly_failed(kept, outlines)
             complete = complete_successors(catalog, outlines)
             if len(kept) == len(catalog.entries) and not failed and not complete:
                 return catalog, list(copies.values())

@@ -10,21 +10,19 @@ from ...api._internal.indexes.index_definitions import (
     DEFINITION_BYTES,
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
-    FIRST_DEFINITIONS_MAX,
     IndexDefinition,
     crowded_prefix,
 )
 from ...api.errors import Reason, error_for, format_key
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...ring.access import Permissions, Right
-from ...ring.feature_levels import LATEST_RULES_LEVEL
 from ..statemachine.catalog import REBUILDS_MAX, definition_of
 from ..statemachine.dedupe import SHARE_FACTOR
 from .successors import current_entry, entries_by_name
 
 
 def manages(user: Permissions, entry: CatalogEntry) -> bool:
-    """Whether the user may drop the index and build it again. Release 0.2.0 required no more to create one."""
+    """Whether the user may drop the index and build it again."""
     return user.allows(Right.INDEX, entry.name.encode()) and user.allows(Right.READ, entry.prefix)
 
 
@@ -35,24 +33,19 @@ def may_see(user: Permissions, entry: CatalogEntry) -> bool:
     return any(each.startswith(entry.prefix) or entry.prefix.startswith(each) for each in user.prefixes[Right.WRITE])
 
 
-def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, catalog: Catalog, level: int) -> None:
-    """Check that the catalog has room for a new index, or for a successor's extra size. Raises ChangeRefused.
-
-    Large definitions count several times only from the level on which a cluster has room for many.
-    """
-    has_many = level >= LATEST_RULES_LEVEL
-    limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
+def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, catalog: Catalog) -> None:
+    """Check that the catalog has room for a new index, or for a successor's extra size. Raises ChangeRefused."""
+    limit = DEFINITIONS_MAX
     entries = catalog.entries[:]
     # A definition takes one or more *places* of the limit. An index and its successor count as the larger of the two.
     places: dict[str, int] = {}
     for entry in entries:
-        places[entry.name] = max(places.get(entry.name, 0), definition_of(entry).places if has_many else 1)
-    needed = (wanted.places if has_many else 1) - places.get(wanted.name, 0)
+        places[entry.name] = max(places.get(entry.name, 0), definition_of(entry).places)
+    needed = wanted.places - places.get(wanted.name, 0)
     free = limit - sum(places.values())
     if needed > max(free, 0):
         counting = f"; a definition counts once for each {DEFINITION_BYTES} bytes" if len(places) < limit else ""
-        remedy = "" if has_many else f", and {DEFINITIONS_MAX} from feature level {LATEST_RULES_LEVEL} on"
-        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {limit} declared indexes{remedy}{counting}")
+        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {limit} declared indexes{counting}")
     prefixes = [(entry.prefix, entry.name) for entry in entries if not entry.is_dropped]
     if (crowded := crowded_prefix([*prefixes, (wanted.prefix, wanted.name)], wanted.prefix)) is not None:
         message = f"a key has at most {DEFINITIONS_PER_KEY_MAX} declared indexes, and those under {format_key(crowded)}"

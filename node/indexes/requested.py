@@ -1,8 +1,8 @@
 """Parses the index definition in a request, and chooses the version of its *rules*: how it turns JSON into entries.
 
-FIRST_RULES (1) are those of release 0.2.0, and LATEST_RULES (2) the usual ones. Only an index that needs them gets
-POSITION_RULES (3), where a number in a path is also an array position, or SIGNED_RULES (4), where a leading "-" makes a
-field descending. `sent.rules` is 0 unless the request names a version. `rules_max` is the client's highest.
+FIRST_RULES (1) are those of old indexes and backups, and LATEST_RULES (2) the usual ones. Only an index that needs them
+gets POSITION_RULES (3), where a number in a path is also an array position, or SIGNED_RULES (4), where a leading "-"
+makes a field descending. `sent.rules` is 0 unless the request names a version. `rules_max` is the client's highest.
 """
 
 from dataclasses import replace
@@ -14,7 +14,6 @@ from ...api._internal.indexes.index_definitions import (
     POSITION_RULES,
     SIGNED_RULES,
     IndexDefinition,
-    level_of_rules,
     needs_sign,
 )
 from ...api._internal.indexes.index_derivation import check_defaults
@@ -22,12 +21,10 @@ from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
 from ...api._internal.indexes.time_zones import by_name, have_other_transitions
 from ...api.proto.ringhold.v1 import indexes_pb2
-from ...ring.feature_levels import DESCENDING_LEVEL, LATEST_RULES_LEVEL, VALUES_LEVEL
-from ..statemachine.levels import check_notation_enabled, not_enabled
 
 
 def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
-    """The definition in a request. Raises InvalidRequest, also for a filter where a node of 0.2.0 would ignore it."""
+    """The definition in a request. Raises InvalidRequest."""
     if request.definition.filter or (request.HasField("definition") and request.HasField("partial_definition")):
         raise invalid_definition("send a definition with a filter as `partial_definition`, in place of `definition`")
     return requested_definition(request)
@@ -41,42 +38,27 @@ def parse_requested(sent: indexes_pb2.IndexDefinition, rules_max: int = SIGNED_R
     return parsed if sent.rules or parsed.descending else replace(parsed, rules=LATEST_RULES)
 
 
-def rebuild_rules_max(request: indexes_pb2.RebuildIndexRequest, current: IndexDefinition, rules_max: int) -> int:
+def rebuild_rules_max(request: indexes_pb2.RebuildIndexRequest, current: IndexDefinition) -> int:
     """The `rules_max` of a successor. An index never loses its positions, and a field that stays keeps its meaning."""
     if request.fields and request.rules_max:
         rules_max = max(request.rules_max, min(current.rules, POSITION_RULES))
     else:
-        rules_max = max(rules_max, current.rules)
+        rules_max = SIGNED_RULES
     if current.has_signed_name_among(request.fields or current.field_texts):
         return min(rules_max, POSITION_RULES)
     return rules_max
 
 
-def latest_rules_at(feature_level: int) -> int:
-    return LATEST_RULES if feature_level >= LATEST_RULES_LEVEL else FIRST_RULES
-
-
-def new_definition(
-    sent: indexes_pb2.IndexDefinition, feature_level: int, rules_max: int = SIGNED_RULES
-) -> IndexDefinition:
-    """The definition to build, with rules up to `rules_max`. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
+def new_definition(sent: indexes_pb2.IndexDefinition, rules_max: int = SIGNED_RULES) -> IndexDefinition:
+    """The definition to build, with rules up to `rules_max`. Raises InvalidRequest."""
     wanted = parse_requested(sent, rules_max)
-    check_notation_enabled(wanted, feature_level)
     check_defaults(wanted)
-    if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
+    if sent.rules != FIRST_RULES:  # a restore brings back whatever these rules have accepted
         for field in wanted.fields:
             field.check_notation()
-    if wanted.descending:
-        if feature_level < DESCENDING_LEVEL:
-            raise not_enabled(DESCENDING_LEVEL, feature_level)
-        return wanted
-    if not sent.rules and wanted.has_positions and feature_level >= VALUES_LEVEL and rules_max >= POSITION_RULES:
+    if not sent.rules and not wanted.descending and wanted.has_positions and rules_max >= POSITION_RULES:
         return replace(wanted, rules=POSITION_RULES)
-    if feature_level >= level_of_rules(wanted.rules):
-        return wanted
-    if sent.rules > FIRST_RULES or wanted.needs_latest_rules:
-        raise not_enabled(level_of_rules(wanted.rules), feature_level)
-    return replace(wanted, rules=FIRST_RULES)
+    return wanted
 
 
 def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules_max: int = SIGNED_RULES) -> bool:

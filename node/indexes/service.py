@@ -9,14 +9,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
-from ...api._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, notation_of
+from ...api._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, SIGNED_RULES, notation_of
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ...api.proto.ringhold.v1.indexes_pb2 import DeclaredIndex
 from ...ring.access import Permissions, Right
-from ...ring.feature_levels import BUILD_USERS_LEVEL, FAILED_INDEXES_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..replication.replication import Replication
@@ -53,7 +52,6 @@ from .permissions import (
 from .requested import (
     asks_for,
     asks_for_successor,
-    latest_rules_at,
     new_definition,
     parse_requested,
     rebuild_rules_max,
@@ -64,9 +62,6 @@ from .successors import changed_definition, current_entry, drop_entries, entries
 FAILURES_SHOWN_MAX = 10
 PART_WORK = 32
 """The work of describing one index in one partition."""
-
-PARTIAL_MARK = "(partial) "
-"""Version 0.2.0 compares only the fields, and would rely on a partial index to find and to constrain all records."""
 
 LIST_WAIT_S_MAX = 2.0
 """How long a list of definitions waits for all groups, and then again for those that answer."""
@@ -106,26 +101,19 @@ class IndexService:
         )
 
     async def create(
-        self,
-        request: pb2.CreateIndexRequest,
-        deadline: float,
-        author: Author | None = None,
-        *,
-        rules_max: int = SIGNED_RULES,
+        self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.CreateIndexResponse:
         sent = sent_definition(request)
-        rules_max = request.rules_max or rules_max
+        rules_max = request.rules_max or SIGNED_RULES
         name = parse_requested(sent, notation_of(sent.fields)).name
-        self.catalogs.check_enabled()
         coordinator, is_new, user = self.coordinator, False, self._permissions(author)
         while True:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = current_entry(catalog, name)
             if entry is None:
                 check_may_constrain(user, sent.prefix)
-                level = self._context.topology_store.topology.feature_level
-                wanted = new_definition(sent, level, rules_max)
-                check_room_for_index(user, wanted, catalog, level)
+                wanted = new_definition(sent, rules_max)
+                check_room_for_index(user, wanted, catalog)
                 check_new_name(name, wanted.rules, catalog)
                 await self._quotas.check(user, wanted.prefix, deadline)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
@@ -154,14 +142,12 @@ class IndexService:
                 return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
 
     def _note_starter(self, entry: CatalogEntry, user: Permissions | None) -> None:
-        if self._context.topology_store.topology.feature_level >= BUILD_USERS_LEVEL:
-            entry.started_by = "" if user is None else user.user
+        entry.started_by = "" if user is None else user.user
 
     def _vouch_for_claims(self, entry: CatalogEntry) -> None:
-        """Let lookups rely on the claims of a new index, unless a node of 0.2.0 may commit an entry without one."""
-        topology = self._context.topology_store.topology
-        if entry.is_unique and topology.feature_level >= LOOKUPS_LEVEL:
-            entry.claims_cluster_id = topology.cluster_id
+        """Let lookups rely on the claims of a new index."""
+        if entry.is_unique:
+            entry.claims_cluster_id = self._context.topology_store.topology.cluster_id
 
     async def _build_again(
         self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[CatalogCopy], deadline: float
@@ -196,7 +182,6 @@ class IndexService:
     async def drop(
         self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.DropIndexResponse:
-        self.catalogs.check_enabled()
         dropped_id = 0
         user = self._permissions(author)
         while True:
@@ -214,15 +199,8 @@ class IndexService:
                 self._context.log("index_dropped", index=entry.name)
 
     async def rebuild(
-        self,
-        request: pb2.RebuildIndexRequest,
-        deadline: float,
-        author: Author | None = None,
-        *,
-        rules_max: int = SIGNED_RULES,
+        self, request: pb2.RebuildIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.RebuildIndexResponse:
-        self.catalogs.check_enabled(REBUILDS_LEVEL)
-        level = self._context.topology_store.topology.feature_level
         user = self._permissions(author)
         check_not_reserved(request.name)  # under later rules, no restore could declare it again
         begun: CatalogEntry | None = None
@@ -236,8 +214,8 @@ class IndexService:
                     raise error_for(Reason.CHANGE_REFUSED, f"another request has changed index {request.name!r}")
                 return pb2.RebuildIndexResponse(index=index)
             sent = changed_definition(current, request)
-            new_rules_max = rebuild_rules_max(request, definition_of(current), rules_max)
-            wanted = new_definition(sent, level, new_rules_max)
+            new_rules_max = rebuild_rules_max(request, definition_of(current))
+            wanted = new_definition(sent, new_rules_max)
             check_reads_all(user, wanted.prefix)
             check_may_constrain(user, wanted.prefix)
             if successor is not None and not successor.has_failed:
@@ -246,7 +224,7 @@ class IndexService:
                 message = f"index {request.name!r} is being rebuilt with another definition: wait, or cancel that"
                 raise error_for(Reason.CHANGE_REFUSED, message)
             check_room_for_successor(user, catalog)
-            check_room_for_index(user, wanted, catalog, level)
+            check_room_for_index(user, wanted, catalog)
             await self._quotas.check(user, wanted.prefix, deadline)
             if successor is not None:
                 successor.is_dropped = True
@@ -260,7 +238,6 @@ class IndexService:
     async def cancel_rebuild(
         self, request: pb2.CancelRebuildRequest, deadline: float, author: Author | None = None
     ) -> pb2.CancelRebuildResponse:
-        self.catalogs.check_enabled()
         cancelled_id = 0
         while True:
             catalog, _ = await self.coordinator.reconcile(deadline)
@@ -278,14 +255,12 @@ class IndexService:
     async def list_definitions(
         self, request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
     ) -> pb2.ListDefinitionsResponse:
-        self.catalogs.check_enabled()
         catalog, copies = await self._known_catalogs(deadline)
         silent = len(self.coordinator.partitions) - len(copies)
         listed = catalog
         if request.name:
             listed = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
-        level = self._context.topology_store.topology.feature_level
-        response = pb2.ListDefinitionsResponse(latest_rules=latest_rules_at(level))
+        response = pb2.ListDefinitionsResponse(latest_rules=LATEST_RULES)
         slice_ = Slice()
         for name, of_name in sorted(entries_by_name(listed).items()):
             if slice_.spend(PART_WORK * max(1, len(copies))):
@@ -293,10 +268,8 @@ class IndexService:
             entry = current_entry(of_name, name)
             if entry is not None and (user is None or any(may_see(user, each) for each in of_name.entries)):
                 described = describe_with_successor(entry, of_name, copies, user, silent)
-                if level >= FAILED_INDEXES_LEVEL and not silent:
+                if not silent:
                     defer_failure(described, copies)
-                if entry.filter and not request.reads_filters:
-                    described.definition.fields[0] = PARTIAL_MARK + entry.fields[0]
                 response.indexes.append(described)
         await self._empty_builds.update(response.indexes, catalog, self.coordinator.partitions, deadline)
         return response
@@ -321,7 +294,7 @@ class IndexService:
 
 
 def check_new_name(name: str, rules: int, catalog: Catalog) -> None:
-    """Refuse a reserved name, unless it may be from a backup of 0.2.0, which reserved none."""
+    """Refuse a reserved name, unless it may be from a backup of an index with the first rules, which reserved none."""
     if rules != FIRST_RULES or name in map(stored_name, catalog.entries):
         check_not_reserved(name)
 
@@ -350,7 +323,7 @@ def is_name_taken(entry: CatalogEntry, copies: Sequence[CatalogCopy]) -> bool:
 
 def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> RingholdError:
     """The error for a name under which these records have explicit entries."""
-    readable = [key for key in keys if key and (user is None or user.allows(Right.READ, key))]
+    readable = [key for key in keys if user is None or user.allows(Right.READ, key)]
     where = f"such as one of the record {format_key(readable[0])}" if readable else "which an administrator can find"
     message = f"index {name!r} has explicit entries, {where}: remove them, or choose another name"
     return error_for(Reason.CHANGE_REFUSED, message)

@@ -28,7 +28,6 @@ def next_survey_step(
     outline: Outline,
     position: bytes,
     *,
-    covers_nesting: bool = False,
     covers_arrays: bool = True,
 ) -> Sliced[SurveyStep]:
     """The step of a survey from `position` on. It reads only the keys that some index covers. Raises Damaged."""
@@ -40,7 +39,7 @@ def next_survey_step(
             start=position,
             next=end,
             array_fields=sorted(found),
-            covers_nesting=covers_nesting,
+            covers_nesting=True,
             nested_indexes=sorted(nested),
         )
 
@@ -66,8 +65,7 @@ def next_survey_step(
             suspects = payloads if covers_arrays else [row for row in payloads if row.find(b"[") != row.rfind(b"[")]
             for row in suspects:
                 content = row[ROW_HEAD_BYTES:]
-                if covers_nesting:
-                    nested.update(nested_indexes_in(content, outline))
+                nested.update(nested_indexes_in(content, outline))
                 if covers_arrays:
                     found.update(array_fields_in(stored_entries(content), outline))
                 row_work = len(content) + ENTRY_WORK * entries_in(content)[0]

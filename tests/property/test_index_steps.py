@@ -9,10 +9,10 @@ from support import reference_steps, step_replay
 from support.index_cases import random_definition, random_record
 from support.indexed_group import IndexedGroup
 from support.record_group import START_MS
-from support.releases import RELEASE_0_4
+from support.releases import RELEASE_0_11
 from support.step_replay import GROUP, RecordingReplica, replayed
 
-from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
@@ -46,11 +46,10 @@ NAMES = ("i", "ii", "a", "\0i", "À")
 class History:
     """Random writes, transactions, catalogs, surveys and steps. A step may be outdated when it applies."""
 
-    def __init__(self, seed: int, level: int) -> None:
+    def __init__(self, seed: int) -> None:
         self.replica = RecordingReplica()
         self.met_prepared_part = False
         self._rng = Random(seed)
-        self._level = level
         self._state = self.replica.machine.state
         self._now_ms = START_MS
         self._version = 0
@@ -97,19 +96,16 @@ class History:
             self._entries[name].attempt = self._version
         elif self._entries.pop(name, None) is None:
             definition = random_definition(self._rng, name)
-            while definition.rules == SIGNED_RULES and self._level < 5:
-                definition = random_definition(self._rng, name)
             self._entries[name] = entry_of(definition, self._version)
         catalog = Catalog(version=self._version, entries=self._entries.values())
         self._apply(encode_index_command(IndexCommand(catalog=catalog)))
 
     def _survey(self) -> None:
-        nesting = self._level >= 5
         if self._state.survey == NOT_BEGUN:
-            self._apply(encode_index_command(IndexCommand(begins_survey=True, begins_nesting_survey=nesting)))
+            self._apply(encode_index_command(IndexCommand(begins_survey=True, begins_nesting_survey=True)))
         elif self._state.survey != DONE:
             outline = self.replica.machine.indexes.outline(self.replica.engine)
-            step = finished(next_survey_step(self.replica.engine, GROUP, outline, b"", covers_nesting=nesting))
+            step = finished(next_survey_step(self.replica.engine, GROUP, outline, b""))
             self._apply(encode_index_command(IndexCommand(survey_step=step)))
 
     def _step(self) -> None:
@@ -131,7 +127,7 @@ class History:
 @pytest.mark.parametrize("seeds", [3, pytest.param(300, marks=pytest.mark.exhaustive)])
 def test_splicing_stores_what_decoding_does(seeds, monkeypatch):
     """After every command all rows are equal, including the counters and array fields in the group's state."""
-    histories = [History(seed, level=5) for seed in range(seeds)]
+    histories = [History(seed) for seed in range(seeds)]
     assert any(each.met_prepared_part for each in histories)
     monkeypatch.setattr(DeclaredIndexes, "_index_record", reference_steps.index_record)
     for seed, each in enumerate(histories):
@@ -140,10 +136,10 @@ def test_splicing_stores_what_decoding_does(seeds, monkeypatch):
 
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.exhaustive)])
-def test_release_0_4_0_makes_the_same_steps_and_stores_the_same_bytes(seeds, tmp_path):
-    replicas = [History(seed, level=4).replica for seed in range(seeds)]
+def test_the_last_release_makes_the_same_steps_and_stores_the_same_bytes(seeds, tmp_path):
+    replicas = [History(seed).replica for seed in range(seeds)]
     (tmp_path / "calls").write_bytes(pickle.dumps([each.calls for each in replicas]))
-    result = RELEASE_0_4.python("-P", step_replay.__file__, str(tmp_path / "calls"))
+    result = RELEASE_0_11.python("-P", step_replay.__file__, str(tmp_path / "calls"))
     assert result.returncode == 0, result.stderr
     for seed, (replica, line) in enumerate(zip(replicas, result.stdout.splitlines(), strict=True)):
         assert line.split() == replica.digests, seed
@@ -165,16 +161,15 @@ def test_a_row_is_split_only_at_its_entries():
 
 
 def test_only_cheap_steps_are_large():
-    """Claims and the removal of expired records must fit into a command, and older replicas apply steps slowly."""
+    """Claims and the removal of expired records must fit into a command."""
     group = IndexedGroup()
     group.run(*[encode_set(b"%d" % each, b'{"a":1,"o":{},"l":%a}' % [*range(20)]) for each in range(300)])
 
-    def examined(field, level=5, unique=False):
+    def examined(field, unique=False):
         index = LocalIndex(entry=entry_of(IndexDefinition.parse("i", b"", [field], unique), 1), state=BUILDING)
-        return finished(builder.next_step(group.rows, GROUP, 1, index, None, level)).examined
+        return finished(builder.next_step(group.rows, GROUP, 1, index)).examined
 
     assert examined("a") == builder.STEP_RECORDS_MAX
-    assert examined("a", level=4) == 64
     assert max(examined("a", unique=True), examined("o"), examined("l")) <= MUTATIONS_PER_COMMAND_MAX
 
 

@@ -14,10 +14,9 @@ from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, DropIndexRequest
-from ringhold.node.indexes import claim_audit, coordinator, service
+from ringhold.node.indexes import claim_audit
 from ringhold.node.statemachine.claims import StoredClaims
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
-from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -118,15 +117,11 @@ async def test_values_that_move_during_a_scrub_are_no_finding():
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("is_failure_shared", [False, True], ids=["level 2", "level 3"])
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.exhaustive) for seed in range(1, 12))])
 @virtual_time
-async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_finding(monkeypatch, seed, is_failure_shared):
+async def test_indexes_that_fail_and_are_dropped_and_created_again_are_no_finding(monkeypatch, seed):
     """Records get the same values whenever no index refuses that, and some expire, while a node scrubs."""
     monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 2)
-    if not is_failure_shared:
-        for module in (coordinator, service):
-            monkeypatch.setattr(module, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
     rng, keys = Random(seed), [b"k%d" % number for number in range(8)]
     async with cluster() as made:
         node = made.node(0)

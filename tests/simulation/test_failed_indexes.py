@@ -9,9 +9,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import ChangeRefused, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_BUILDING, INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import builder, coordinator, service
+from ringhold.node.indexes import builder
 from ringhold.node.replication.expiry import RecordExpiry
-from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -61,25 +60,6 @@ async def test_no_partition_answers_for_a_failed_index():
         query = kv_pb2.GetByIndexRequest(index="i", select={}, hash_tag=tag)
         with pytest.raises(Conflict, match="is FAILED"):
             await node.gateway.get_by_index(query, soon(node))
-
-
-@pytest.mark.exhaustive
-@virtual_time
-async def test_below_its_level_a_failure_stays_in_its_partition(monkeypatch):
-    """Replicas of release 0.2.0 would not know the mark in the catalog. It follows when the level allows it."""
-    for module in (coordinator, service):
-        monkeypatch.setattr(module, "FAILED_INDEXES_LEVEL", FEATURE_LEVEL + 1)
-    async with cluster() as made:
-        await put(node := made.node(0), b"bad", UNFIT)
-        await built(node, unique=False)
-        await put(node, b"{bad}2", UNFIT)
-        elsewhere = next(key for key in numbered(20) if group_of(key) != group_of(b"bad"))
-        with pytest.raises(InvalidRequest, match="is an object"):
-            await put(node, elsewhere, UNFIT)
-        assert await problems_of(node) == [("INDEX_FAILED", "'i'")]
-        monkeypatch.undo()
-        await pass_time(coordinator.SETTLED_INTERVAL_S + 5)
-        await put(node, elsewhere, UNFIT)
 
 
 @virtual_time

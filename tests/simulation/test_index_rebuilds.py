@@ -16,20 +16,19 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.declared_indexes import declared_index_of, running_successor
 from ringhold.api.client._core.query_pages import criteria_of
-from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest, Unsupported
+from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.bulk import delete_matches, key_pages
-from ringhold.node.indexes import builder, coordinator, permissions, service
+from ringhold.node.indexes import builder, coordinator, permissions
 from ringhold.node.indexes.successors import successor_entry, switch_to
 from ringhold.node.query.execution.key_walk import KeyWalk, WalkPosition
 from ringhold.node.query.execution.pipeline_types import QuerySelection
 from ringhold.node.query.leader import local_query
 from ringhold.node.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.statemachine.catalog import load_catalog
-from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -354,9 +353,6 @@ async def test_rights_and_limits(monkeypatch):
             await cancel(node, "c_a", "neighbour")
         with pytest.raises(ChangeRefused, match="at most 4 rebuilds"):
             await rebuild(node, names[4], "root")
-        monkeypatch.setattr(service, "REBUILDS_LEVEL", FEATURE_LEVEL + 1)
-        with pytest.raises(Unsupported, match="cluster upgrade"):
-            await rebuild(node, names[0], "root")
 
 
 @virtual_time

@@ -135,22 +135,19 @@ def test_the_table_finds_exactly_the_prefixes_of_a_key(prefixes, key):
 def test_a_key_has_at_most_32_indexes(prefix, fits):
     """Whether the new index is above the others or below them. A successor takes the place of its index."""
     catalog = catalog_of(definition(number, (b"", b"a/", b"a/b/")[number % 3]) for number in range(32))
-    check_room_for_index(None, definition(5, prefix), catalog, 3)
+    check_room_for_index(None, definition(5, prefix), catalog)
     if fits:
-        check_room_for_index(None, definition(32, prefix), catalog, 3)
+        check_room_for_index(None, definition(32, prefix), catalog)
     else:
         with pytest.raises(ChangeRefused, match="at most 32 declared indexes, and those under 'a/b/"):
-            check_room_for_index(None, definition(32, prefix), catalog, 3)
+            check_room_for_index(None, definition(32, prefix), catalog)
 
 
-def test_a_large_definition_counts_several_times_and_level_2_has_32():
+def test_a_large_definition_counts_several_times():
     large = [definition(number, b"%01000d" % number) for number in range(513)]
-    check_room_for_index(None, large[511], catalog_of(large[:511]), 3)
+    check_room_for_index(None, large[511], catalog_of(large[:511]))
     with pytest.raises(ChangeRefused, match="once for each 512 bytes"):
-        check_room_for_index(None, large[512], catalog_of(large[:512]), 3)
-    check_room_for_index(None, large[31], catalog_of(large[:31]), 2)
-    with pytest.raises(ChangeRefused, match="at most 32 declared indexes, and 1024 from feature level 3"):
-        check_room_for_index(None, large[32], catalog_of(large[:32]), 2)
+        check_room_for_index(None, large[512], catalog_of(large[:512]))
 
 
 @virtual_time

@@ -31,7 +31,7 @@ from ringhold.node.storage.keyspace import escape
 from ringhold.node.transactions.claims import group_of_claim
 from ringhold.node.transactions.local_claims import LocalClaims
 from ringhold.ring.access import Permissions, Right
-from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
+from ringhold.ring.topology import SYSTEM_GROUP
 
 pytestmark = pytest.mark.long
 
@@ -332,7 +332,7 @@ async def test_an_index_that_may_lack_claims_is_asked_in_all_partitions_until_it
 
         with pytest.MonkeyPatch.context() as patch:
             if cause == "level 2":
-                patch.setattr(service, "LOOKUPS_LEVEL", FEATURE_LEVEL + 1)
+                patch.setattr(service.IndexService, "_vouch_for_claims", lambda *_: None)
             else:
                 patch.setattr(service.IndexService, "_vouch_for_claims", vouch_in_earlier_cluster)
             await built(node)

@@ -1,4 +1,4 @@
-"""A replica that records all that it stores and all index steps that it makes. It also runs under release 0.4.0."""
+"""A replica that records all that it stores and all index steps that it makes. It also runs under the last release."""
 
 import pickle
 import sys
@@ -15,10 +15,9 @@ from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.ring.topology import Quota
 
-if __name__ == "__main__":  # under the release, which has a fake for its own `Engine`
-    from ringhold.node.storage.memory import MemoryEngine
-else:
-    from support.memory_engine import MemoryEngine
+if __name__ == "__main__":  # under the release, which runs without this directory on its path
+    sys.path.append(str(Path(__file__).parents[1]))
+from support.memory_engine import MemoryEngine
 
 GROUP = 7
 
@@ -38,12 +37,9 @@ class RecordingReplica:
         self._record(("apply", command, log_time_ms), outcomes, self.engine.scan(b"", b"\xff", limit=10_000))
 
     def make_step(self, quota_share: int | None) -> IndexStep:
-        """Without the counters of feature level 5."""
         room = BuildRoom({} if quota_share is None else {Quota(b"k", 1): quota_share})
         index = load_copy(self.engine, GROUP).unfinished
-        made = finished(next_step(self.engine, GROUP, self.machine.state.catalog_stamp, index, room))
-        fields = ("stamp", "id", "start", "next", "examined", "records")
-        step = IndexStep(**{name: getattr(made, name) for name in fields})
+        step = finished(next_step(self.engine, GROUP, self.machine.state.catalog_stamp, index, room))
         self._record(("make_step", quota_share), step.SerializeToString(), room.added, room.is_spent)
         return step
 

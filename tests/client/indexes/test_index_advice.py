@@ -6,6 +6,7 @@ import re
 import shlex
 import warnings
 from collections import Counter
+from contextlib import nullcontext
 from dataclasses import dataclass, make_dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -14,6 +15,7 @@ from typing import ClassVar
 
 import pytest
 from model.cluster import client_of, replaced
+from support.earlier_indexes import gaps_are_not_tracked
 from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
@@ -122,7 +124,7 @@ async def declare_some_index(view, dice):
     """It may be from an earlier release, or partial."""
     fields = dice.choice((["a"], ["a"], ["-a"], ["b"], ["a", "b"], ["c", "b"]))
     options = dice.choice(({}, {}, {}, {"filter": {"c": 1}}, {"rules": 1} if fields[0] != "-a" else {}))
-    with replaced("GAPLESS_INDEXES_LEVEL", dice.choice((6, 6, 99))):
+    with dice.choice((nullcontext, nullcontext, gaps_are_not_tracked))():
         await view.client.create_index("old", prefix="r/", fields=fields, **options)
 
 

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from client.queries.test_planned_queries import by_pages, keys_of, store
 from client.queries.test_sort_costs import observe_sorts
-from model.cluster import client_of, replaced
+from model.cluster import client_of
 from pydantic import BaseModel, Field
+from support.earlier_indexes import gaps_are_not_tracked
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, Set
@@ -171,7 +172,7 @@ async def test_a_transaction_does_not_rely_on_an_index_for_not_null():
 @virtual_time
 async def test_an_index_from_an_earlier_level_is_not_trusted_to_have_all_values():
     async with client_of() as client:
-        with replaced("GAPLESS_INDEXES_LEVEL", 99):
+        with gaps_are_not_tracked():
             await client.create_index("by_a", fields=["a"])
             await store(client, {"1": {"a": 1, "b": 1}, "2": {"a": []}})
         await client.create_index("by_b", fields=["b"])

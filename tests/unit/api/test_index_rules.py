@@ -21,7 +21,7 @@ from ringhold.api._internal.indexes.index_fields import IndexField, split_field_
 from ringhold.api._internal.indexes.index_values import decode_index_value
 from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api._internal.values.paths import escaped_name
-from ringhold.api.errors import InvalidRequest, Unsupported
+from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.node.indexes.requested import new_definition
 
@@ -102,8 +102,6 @@ def test_the_options_of_a_field(field, value, expected):
     assert values([field], value) == expected
     assert str(IndexField.parse(field)) == field
     assert split_field_list(f"{field}, {field}", 4) == [field, field]
-    with pytest.raises(Unsupported):
-        new_definition(indexes_pb2.IndexDefinition(name="i", fields=[field]), feature_level=2)
 
 
 @pytest.mark.parametrize(
@@ -126,7 +124,7 @@ def test_the_options_of_a_field(field, value, expected):
 def test_a_wrong_field_is_refused_for_a_new_index(field, message):
     """The message says what to write."""
     with pytest.raises(InvalidRequest, match=message):
-        new_definition(indexes_pb2.IndexDefinition(name="i", fields=[field]), feature_level=3)
+        new_definition(indexes_pb2.IndexDefinition(name="i", fields=[field]))
 
 
 @pytest.mark.long

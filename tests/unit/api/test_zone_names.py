@@ -13,9 +13,9 @@ from ringhold.api._internal.indexes import time_zones, zone_histories
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.time_zones import TimeZone, abbreviated
 from ringhold.api.client._core.declared_indexes import declared_index_of, outdated_text
-from ringhold.api.errors import InvalidRequest, RingholdError
+from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.node.indexes.requested import asks_for, asks_for_successor, new_definition
+from ringhold.node.indexes.requested import asks_for, asks_for_successor
 from ringhold.node.statemachine.catalog import definition_of, entry_of
 
 ODD_ZONES = ["Europe/Dublin", "Asia/Gaza", "Asia/Tokyo", "Pacific/Apia", "America/Nuuk", "Australia/Lord_Howe"]
@@ -81,13 +81,6 @@ def test_what_travels_needs_no_database(monkeypatch):
     monkeypatch.setattr(time_zones, "_from_database", pytest.fail)
     assert definition_of(entry_of(definition, 1)) == definition
     assert Field.parse(str(group)) == group
-
-
-@pytest.mark.parametrize("parts", [{"fields": ["at:datetime:zone=CET"]}, {"fields": ["a"], "filter": on_day("CET")}])
-def test_an_index_needs_feature_level_4(parts):
-    """A replica of 0.3.0 could not read its catalog."""
-    with pytest.raises(RingholdError, match="needs feature level 4"):
-        new_definition(indexes_pb2.IndexDefinition(name="i", **parts), 3)
 
 
 @pytest.mark.parametrize(("place", "is_same"), [(0, True), (-1, False)])

@@ -10,7 +10,7 @@ from support.record_group import GROUP, START_MS
 
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
-from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, LogEntry
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, LogEntry, SurveyStep
 from ringhold.node.indexes import survey
 from ringhold.node.statemachine.array_fields import field_number
 from ringhold.node.statemachine.backup_commands import encode_backup_command
@@ -156,8 +156,10 @@ def test_nested_arrays_of_an_earlier_level_are_found_by_a_second_survey():
     group.store({b"k": NESTED})
     outline = group.state_machine.indexes.outline(group.rows)
 
-    def take_step(**options):
+    def take_step(covers_nesting=False, **options):
         step = finished(survey.next_survey_step(group.rows, GROUP, outline, b"", **options))
+        if not covers_nesting:  # as earlier releases have logged it
+            step = SurveyStep(array_fields=step.array_fields)
         group.apply(encode_index_command(IndexCommand(survey_step=step)))
 
     for is_second in (False, True):
