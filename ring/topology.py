@@ -204,6 +204,11 @@ class Topology:
         return {group: self.targets_of(group)[0] for group in self.groups}
 
     @property
+    def effective_level(self) -> int:
+        """The feature level that nodes use and report. The stored one is lower until an old cluster has raised it."""
+        return max(self.feature_level, FEATURE_LEVEL_MIN)
+
+    @property
     def groups(self) -> range:
         """The numbers of all groups: the system group, and one for each partition."""
         return range(self.partitions + 1)

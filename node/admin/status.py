@@ -160,7 +160,7 @@ class ClusterStatusCollector:
             replication_factor=topology.replication_factor,
             nodes=nodes,
             partitions=partitions,
-            feature_level=topology.feature_level,
+            feature_level=topology.effective_level,
             batch_operations_max=limits.batch_operations_max if limits else 0,
             batch_bytes_max=limits.batch_bytes_max if limits else 0,
         )
@@ -197,7 +197,7 @@ class ClusterStatusCollector:
             health=health,
             problems=problems,
             effective_replication_factor=min(report.working_replicas),
-            feature_level=topology.feature_level,
+            feature_level=topology.effective_level,
             last_backup=newest_backup(descriptions.values()),
             continuous_backup=reported_points(descriptions.values()),
             healing=report.healing,

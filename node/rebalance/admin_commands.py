@@ -249,7 +249,7 @@ def change_response(topology_plan: TopologyPlan, after: Topology, epoch: int) ->
         warnings=topology_plan.warnings,
         replication_factor=after.replication_factor,
         effective_replication_factor=min(map(len, after.targets)),
-        feature_level=after.feature_level,
+        feature_level=after.effective_level,
         moves=[
             cluster_pb2.PlannedMove(
                 partition=None if move.group == SYSTEM_GROUP else partition_of_group(move.group),
