@@ -1,18 +1,16 @@
-"""A watcher that keeps up gets all changes, however much one entry deletes, and replicas of two releases agree."""
+"""A watcher that keeps up gets all changes, however much one entry deletes."""
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster
 from simulation.world.loop import holds_within
 from simulation.world.scripted import GROUP
-from simulation.world.upgrades import OLD_LEVEL, RAISE, run_upgrade
-from support.virtual_time import pass_time
+from simulation.world.simulator import run_scenario
 
-from ringhold.api.errors import Compacted
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine import history
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import FEATURE_LEVEL, partition_of_group
+from ringhold.ring.topology import partition_of_group
 
 pytestmark = pytest.mark.long
 
@@ -48,29 +46,20 @@ async def watch_deletion(cluster: FaultFreeCluster, prefix: bytes) -> list[bytes
 @pytest.mark.ci_variants("its own")
 @pytest.mark.parametrize(("prefix", "expected"), [(TAG, [*KEYS, LAST]), (LAST, [LAST])], ids=["its own", "another"])
 def test_one_large_entry_compacts_no_watcher(prefix: bytes, expected: list[bytes], monkeypatch) -> None:
-    """From feature level 2 on. Before, all replicas evict as the earlier release does. The excess is given back."""
+    """The history grows beyond its limit, and the excess is given back."""
     monkeypatch.setattr(history, "HISTORY_BYTES_MAX", HISTORY_BYTES)
     monkeypatch.setattr(history, "EXCESS_BYTES_PER_MS", 16)
 
-    async def script(simulator, releases) -> None:
-        cluster, first = FaultFreeCluster(simulator), simulator.machines[0]
+    async def script(simulator) -> None:
+        cluster = FaultFreeCluster(simulator)
         simulator.history.other_keys |= {*KEYS, LAST}
-        releases.choose = lambda machine: OLD_LEVEL if machine is first else FEATURE_LEVEL
         for machine in simulator.machines:
             machine.boot()
         await simulator.wait_until_healthy()
-        with pytest.raises(Compacted):
-            await watch_deletion(cluster, prefix)
-        releases.choose = lambda machine: FEATURE_LEVEL
-        await first.stop()
-        first.boot()
-        await simulator.wait_until_healthy()
-        await simulator.membership.change_topology(RAISE)
-        await pass_time(6)  # until the gateway no longer follows the group
         assert await watch_deletion(cluster, prefix) == expected
         states = [machine.node.groups.state_machine(GROUP).state for machine in simulator.machines]
         assert await holds_within(10, lambda: all(state.history_bytes <= HISTORY_BYTES for state in states))
         await simulator._wait_until_applied()
 
-    result = run_upgrade(0, script)
+    result = run_scenario(script, 0)
     assert not result.violations, result.describe()

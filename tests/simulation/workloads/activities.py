@@ -41,7 +41,7 @@ from ..world.machines import PARTITIONS
 from ..world.membership_nemesis import newest_topology
 from ..world.patches import patched
 from ..world.simulator import HEALING_S_MAX, NODES, RunResult, Simulator
-from ..world.upgrades import RAISE, check_levels_of_entries
+from ..world.upgrades import OLD_LEVEL, RAISE, check_levels_of_entries
 from . import applications, model_client, workload
 from .applications import ApplicationClient, Observations, new_watchers
 from .backup_workload import (
@@ -225,12 +225,12 @@ class Activity:
 
 
 class PreviousLevel(Activity):
-    """The nodes have the release of an earlier level. With `raised_level`, they are upgraded, and later the level."""
+    """The nodes have the release of the previous level. With `raised_level`, they are upgraded, and later the level."""
 
-    def __init__(self, cluster: MixedCluster, level: int = 2) -> None:
+    def __init__(self, cluster: MixedCluster) -> None:
         super().__init__(cluster)
         self._releases = cluster.simulator.machines[0].environment.releases
-        self._releases.choose = lambda _: level
+        self._releases.choose = lambda _: OLD_LEVEL
         self._raising: asyncio.Future[None] | None = None
         check_levels_of_entries(cluster.simulator)
 

@@ -165,7 +165,7 @@ def run_mixed(
     draw: Draw, script: MixedScript = MixedRun.run, *, stops_at_violation: bool = False, founders: int = NODES
 ) -> RunResult:
     """Run a draw on a new loop. The same draw always gives the same run."""
-    is_upgrade = draw.has("first_level")
+    is_upgrade = draw.has("two_releases")
     result = run_upgrade(draw.seed) if is_upgrade else _run_activities(draw, script, stops_at_violation, founders)
     result.counts.update(f"drawn: {name}" for name in sorted(draw.features | draw.limits))
     return replace(result, command=draw.command())

@@ -72,30 +72,29 @@ FEATURES: Mapping[str, Feature] = {
     "late_steps": Feature(0.65),
     "moves": Feature(0.6),
     "previous_level": Feature(0.25),
-    "quotas": Feature(0.3, needs=("documents",), excludes=("previous_level",)),
-    "planned_queries": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
+    "quotas": Feature(0.3, needs=("documents",)),
+    "planned_queries": Feature(0.5, needs=("documents",)),
     "raised_level": Feature(0.6, needs=("previous_level",)),
-    "healing": Feature(0.3, needs=("moves",), excludes=("previous_level",)),
+    "healing": Feature(0.3, needs=("moves",)),
     "rebuilds": Feature(0.5, needs=("documents",)),
-    "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
-    "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
-    "criteria": Feature(0.4, needs=("documents",), excludes=("previous_level",)),
-    "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
-    "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
+    "partial_indexes": Feature(0.3, needs=("documents",)),  # and caseless ones
+    "many_indexes": Feature(0.08, needs=("documents",)),  # and long lists
+    "criteria": Feature(0.4, needs=("documents",)),
+    "aggregates": Feature(0.5, needs=("documents",)),
+    "filters": Feature(0.6, needs=("documents",)),
     "patterns": Feature(0.3, needs=("filters",)),  # and `$size` and `$type`
-    "continuous_backup": Feature(0.33, excludes=("previous_level",)),
+    "continuous_backup": Feature(0.33),
     # The checkers of these two know no range delete that is refused in only some partitions.
     "freezes": Feature(0.7, needs=("continuous_backup",), excludes=("record_model", "applications")),
-    # The copies of an earlier release need not end under writes.
-    "slow_copies": Feature(0.25, excludes=("previous_level",)),
-    "steady_writes": Feature(0.25, excludes=("previous_level",)),
-    # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
-    "first_level": Feature(0.08),
+    "slow_copies": Feature(0.25),
+    "steady_writes": Feature(0.25),
+    # Such a seed has a script of its own, with only registers and moves (upgrades.py).
+    "two_releases": Feature(0.08),
     "joined_queries": Feature(0.4, needs=("documents",)),
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
-    "bookings": Feature(0.2, excludes=("previous_level",)),
-    "squads": Feature(0.2, excludes=("previous_level",)),
-    "queue": Feature(0.2, excludes=("previous_level",)),
+    "bookings": Feature(0.2),
+    "squads": Feature(0.2),
+    "queue": Feature(0.2),
     "priorities": Feature(0.6, needs=("queue",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
     "slow_nodes": Feature(0.3),
@@ -148,9 +147,9 @@ These features affect the whole cluster:
 * `healing`: outages and hung disks last until the node is vacated, and nodes enter maintenance.
 * `slow_copies`: a replica of the busiest group is rebuilt under load before the faults (slow_copies.py).
 * `steady_writes`: clients continue until the cluster has recovered and its last replica move has finished.
-* `previous_level`, `raised_level`: the cluster starts at an earlier feature level, which may be raised under load. No
+* `previous_level`, `raised_level`: the cluster starts at the previous level, which may be raised under load. No
   log entry may require a higher level than the cluster has.
-* `first_level`: nodes of two releases are upgraded from level 1.
+* `two_releases`: nodes start with either release during the faults, and are then upgraded one by one.
 """
 
 WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank", "bookings"])
@@ -366,8 +365,8 @@ class Draw:
         for name, (chance, needs, excludes) in FEATURES.items():
             if features.issuperset(needs) and features.isdisjoint(excludes) and is_drawn(name, chance):
                 features.add(name)
-        if "first_level" in features:
-            return cls(seed, frozenset(["first_level", "registers", *features & {"moves"}]), frozenset(), FAULTS_S)
+        if "two_releases" in features:
+            return cls(seed, frozenset(["two_releases", "registers", *features & {"moves"}]), frozenset(), FAULTS_S)
         if features.isdisjoint(WITH_CLIENTS):
             features.add("registers")
         limits = frozenset(name for name, limit in LIMITS.items() if is_drawn(name, limit.chance))

@@ -317,10 +317,9 @@ class Machine:
             self.empty_cache(CACHED_KEYS, COLD_READ_S)
         rng = random.Random(self.rng.getrandbits(64))
         settings = self._settings()
-        is_earlier_release = settings.feature_level_max < 4
-        self.engine.view_bytes_max = inf if is_earlier_release else VIEW_BYTES_MAX  # its copies might never end
+        self.engine.view_bytes_max = VIEW_BYTES_MAX
         if HAS_TABLES:
-            self.engine.tables = MemoryTables(self.engine, rng) if settings.feature_level_max >= 5 else None
+            self.engine.tables = MemoryTables(self.engine, rng)
         engine = SequencedEngine(self.engine, self.mark)
 
         def transport(
@@ -335,7 +334,6 @@ class Machine:
                 cluster_id,
                 incarnations,
                 supervisor,
-                is_earlier_release=is_earlier_release,
             )
 
         parts = NodeParts(

@@ -262,10 +262,7 @@ class SimulatedTransport:
         cluster_id: Callable[[], str],
         incarnations: Incarnations,
         supervisor: Supervisor,
-        *,
-        is_earlier_release: bool = False,
     ) -> None:
-        self.is_earlier_release = is_earlier_release
         self.process = process
         self.supervisor = supervisor
         self.machine = machine
@@ -344,8 +341,8 @@ class SimulatedTransport:
             stream.sever((0.0, NOTICE_S_MAX))
 
     def gets_live_copies_from(self, source: "SimulatedTransport") -> bool:
-        """An earlier release does not ask for them, and ignores the request."""
-        return not (self.is_earlier_release or source.is_earlier_release)
+        """Always, unless a planted bug says otherwise."""
+        return True
 
     def unreachable(self) -> dict[str, Unreachable]:
         """Always empty: only reports use it."""

@@ -1,10 +1,11 @@
 """A run in which the nodes have two releases, and the feature level is raised while faults are injected.
 
-The earlier release is the product with `feature_level_max` 1. At each start a machine picks a release, unless its data
-directory is pinned. After the faults the remaining nodes are upgraded one by one, and no operation may fail (P14).
+The earlier release is the product with the lowest supported level as its `feature_level_max`. At each start a machine
+picks a release, unless its data directory is pinned to a later one. After the faults the remaining nodes are upgraded
+one by one, and no operation may fail (P14).
 
-Requests have an owner from level 2 on. Each call comes from a user or from nobody, as if only some gateways knew the
-first user, and another user tries to abort some of them.
+Each call comes from a user or from nobody, as if only some gateways knew the first user, and another user tries to
+abort some of them.
 """
 
 import asyncio
@@ -15,37 +16,21 @@ from contextlib import ExitStack, contextmanager, suppress
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.api.proto.ringhold.v1.kv_pb2 import (
-    IncrementRequest,
-    PatchRequest,
-    ResolveRequest,
-    SetRequest,
-    TransactRequest,
-)
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
 from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import (
-    CONDITIONAL,
-    DELETE_FILTERED,
-    KEEP_HISTORY,
-    LEADER_KINDS,
-    REFUSE,
-    parse_command,
-)
+from ringhold.node.statemachine.operations import LEADER_KINDS
 from ringhold.node.statemachine.topology import decode_change
-from ringhold.node.storage.engine import EngineFailed
 from ringhold.ring.access import permissions_of
-from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
+from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN, SYSTEM_GROUP, NodeState
 
 from ..workloads.workload import WorkloadSettings
-from .loop import holds_within
 from .machines import Machine
 from .membership_nemesis import newest_topology
 from .patches import patched
 from .seams import method
 from .simulator import FAULT_FREE_S, RUN_S_MIN, RunResult, Simulator, run_scenario
 
-OLD_LEVEL = 1
+OLD_LEVEL = FEATURE_LEVEL_MIN
 NEW_RELEASE_CHANCE = 0.75
 RAISE = ClusterOperation(raise_feature_level=True)
 
@@ -100,7 +85,7 @@ class MixedReleases:
             return
         for machine in self._machines:
             node = topology.node(machine.node_id)
-            if node is not None and node.state is not NodeState.REMOVED and machine.pinned_level == OLD_LEVEL:
+            if node is not None and node.state is not NodeState.REMOVED and machine.pinned_level <= OLD_LEVEL:
                 self._simulator.wiring.violated(f"{machine.name} can run a release below the level of its cluster")
 
     @staticmethod
@@ -108,10 +93,9 @@ class MixedReleases:
         return machine.node is not None and machine.node.settings.feature_level_max == OLD_LEVEL
 
     async def try_to_raise(self) -> None:
-        """Ask for the new level and use its operation, again and again until `stop_trying`."""
+        """Ask for the new level, again and again until `stop_trying`."""
         while self._is_wanted:
             await asyncio.sleep(self._rng.uniform(0.5, 3))
-            await self.use_new_operation(may_patch=True)
             if self.level == OLD_LEVEL and self._is_wanted:
                 is_accepted = await self._simulator.membership._try_change(RAISE)
                 if is_accepted is False:
@@ -120,45 +104,6 @@ class MixedReleases:
     async def stop_trying(self, trying: "asyncio.Task[None]") -> None:
         self._is_wanted = False
         await trying
-
-    async def use_new_operation(self, *, may_patch: bool = False) -> str | None:
-        """Send an operation of level 2 whose condition is not met to a new release. Returns the reason of the error."""
-        able = [each for each in self._machines if each.is_ready and not self._runs_old_release(each)]
-        if not able:
-            return None
-        machine = self._rng.choice(able)
-        node = machine.node
-        number = self._rng.randrange(16)
-        fields = {"key": b"absent %d" % number, "ttl_ms": 1000, "condition": {"wrapped": {"present": True}}}
-        if number % 2:
-            mutation = node.gateway.mutate(SetRequest(keep_ttl=True, **fields), machine.clock.now() + 2)
-        elif number % 4 and may_patch:
-            mutation = node.gateway.mutate(PatchRequest(merge=b"{}", upsert=True, **fields), machine.clock.now() + 2)
-        else:
-            mutation = node.gateway.mutate(IncrementRequest(**fields), machine.clock.now() + 2)
-        return await self._reason_of(machine, mutation)
-
-    async def transact_over_partitions(self) -> str | None:
-        """Send a transaction whose condition is not met to a new release. Returns the reason of the error."""
-        machine = next(each for each in self._machines if each.is_ready and not self._runs_old_release(each))
-        deletes = [{"delete": {"key": b"absent %d" % number, "condition": {"present": True}}} for number in range(4)]
-        transaction = machine.node.gateway.transact(TransactRequest(then=deletes), machine.clock.now() + 2)
-        return await self._reason_of(machine, transaction)
-
-    async def _reason_of(self, machine: Machine, mutation) -> str | None:
-        process, node = machine.process, machine.node
-        call = process.run(asyncio.ensure_future, mutation)
-        if not await holds_within(4, lambda: process.has_exited or call.done()) or not call.done():
-            return None
-        try:
-            call.result()
-        except RingholdError as error:
-            if error.reason == "FEATURE_NOT_ENABLED":
-                self._simulator.trace.count("operation above the feature level refused")
-            return error.reason
-        except EngineFailed as error:
-            node.supervisor.report_failure("mutation", error)  # as the server's handlers do
-        return None
 
     def upgrade_refused_nodes(self) -> None:
         """From here on machines start with the new release. Restart those that the cluster may not admit."""
@@ -185,38 +130,15 @@ class MixedReleases:
         present = {machine.node_id for machine in self._machines}
         if any(node.state is not NodeState.REMOVED and node.id not in present for node in topology.nodes):
             return  # a node is lost and was not removed, so the level must stay
-        reason = await self.use_new_operation()
-        if (self.level, reason) != (FEATURE_LEVEL, "CONDITION_NOT_MET"):
-            simulator.history.add_violation(f"after the upgrade the level is {self.level}, and its use gives {reason}")
+        if self.level != FEATURE_LEVEL:
+            simulator.history.add_violation(f"after the upgrade the level is {self.level}")
 
 
 def needed_level(group: int, command: bytes) -> int:
     """The lowest feature level at which a command may be logged. It is stated here apart from the product's tables."""
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
         return decode_change(command).feature_level or OLD_LEVEL
-    if command.startswith(INDEX_COMMAND):
-        logged = parse_index_command(command)
-        entries = logged.catalog.entries
-        if logged.tracks_gaps or logged.step.has_gap:
-            return 6
-        if logged.begins_nesting_survey or logged.survey_step.covers_nesting:
-            return 5
-        if logged.begins_survey or logged.HasField("survey_step") or any(entry.rules == 3 for entry in entries):
-            return 4
-        return 3 if any(entry.token_id or entry.has_failed for entry in entries) else 2
-    parsed = parse_command(command)
-    if parsed.is_outcome_sweep or parsed.finds_anchor:
-        return 8 if parsed.is_outcome_sweep else 7
-    if parsed.step is not None:
-        if parsed.step.prepare.is_ordered_early:
-            return 6
-        decide = parsed.step.decide
-        return 3 if decide.then.gained or decide.otherwise.gained or parsed.step.prepare.stores_no_report else 2
-    newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
-    if any(DELETE_FILTERED <= kind & ~CONDITIONAL < REFUSE for kind, _, _ in parsed.operations):
-        return 3
-    has_old_kinds = command[:1] not in LEADER_KINDS and newest <= KEEP_HISTORY  # the last kind of that release
-    return OLD_LEVEL if has_old_kinds and parsed.owner is None else 2
+    return OLD_LEVEL
 
 
 def check_levels_of_entries(simulator: Simulator) -> None:
@@ -240,13 +162,13 @@ def check_levels_of_entries(simulator: Simulator) -> None:
 
 @contextmanager
 def calls_of_users(rng: random.Random) -> Iterator[None]:
-    """Gateways serve most calls for USER. At level 2, RIVAL may resolve the same request_id before."""
+    """Gateways serve most calls for USER. RIVAL may resolve the same request_id before."""
     resolve = Gateway.resolve
 
     def make(original):
         async def call(self, request, deadline):
             has_id = isinstance(getattr(request, "key", None), bytes) and request.request_id and request.anchor
-            if has_id and self._topology().feature_level > OLD_LEVEL and rng.random() < RIVAL_CHANCE:
+            if has_id and rng.random() < RIVAL_CHANCE:
                 same = ResolveRequest(key=request.key, request_id=request.request_id, anchor=request.anchor)
                 with suppress(RingholdError):
                     await resolve(self, same, min(deadline, self.router.clock.now() + RIVAL_TIMEOUT_S), RIVAL)
