@@ -6,11 +6,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from math import prod
 
-from ...ring.feature_levels import LATEST_RULES_LEVEL
 from .._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
-    FIRST_DEFINITIONS_MAX,
     crowded_prefix,
 )
 from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total
@@ -165,16 +163,13 @@ def refusal(key: bytes, problem: str) -> RestoreRefused:
     )
 
 
-def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> None:
-    """Raises RestoreRefused unless a cluster at this feature level can have all these indexes."""
-    has_higher_limit = level >= LATEST_RULES_LEVEL
-    # A large definition counts as several indexes.
-    total = sum(definition_of(each).places for each in indexes) if has_higher_limit else len(indexes)
-    limit = DEFINITIONS_MAX if has_higher_limit else FIRST_DEFINITIONS_MAX
+def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex]) -> None:
+    """Raises RestoreRefused unless a cluster can have all these indexes."""
+    total = sum(definition_of(each).places for each in indexes)  # a large definition counts as several indexes
     remedy = "remove some with `ringhold index drop NAME`"
-    if total > limit:
+    if total > DEFINITIONS_MAX:
         raise RestoreRefused(
-            f"the cluster would have {total} declared indexes, and at most {limit} are allowed: {remedy}"
+            f"the cluster would have {total} declared indexes, and at most {DEFINITIONS_MAX} are allowed: {remedy}"
         )
     if (crowded := crowded_prefix((each.prefix, each.name) for each in indexes)) is not None:
         raise RestoreRefused(

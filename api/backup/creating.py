@@ -64,7 +64,6 @@ from .errors import (
     WrongBackupKey,
 )
 from .origins import continued_origin
-from .restored_quotas import present_quotas
 from .snapshots import LEASE_S, LeasedSnapshot, begin_snapshot, records_in_page
 from .workers import BackupEvents, SegmentWorkers
 
@@ -223,8 +222,6 @@ def begin_backup(
     try:
         if options.begins_journal and is_of_standby(begun):
             raise RestoreUnfinished(IS_STANDBY)
-        if not begun.HasField("quotas") and present_quotas(client):
-            note("warning: the backup has no quotas, because a node of version 0.3.0 has served it")
         for problem in unfinished_restores(client, begun):
             if not options.during_restore:
                 raise RestoreUnfinished(f"{problem}; {HOW_TO_FINISH}")

@@ -11,10 +11,9 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from ...ring.access import AccessOperation, Right
-from ...ring.feature_levels import BACKUPS_LEVEL, FAILED_INDEXES_LEVEL, NAMED_ZONES_LEVEL
 from ...ring.hashing import hashed_part
 from .._internal.arguments import to_bytes
-from .._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, level_of_rules, without_sign
+from .._internal.indexes.index_definitions import SIGNED_RULES, without_sign
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..client._blocking.paging import names_with_entries
@@ -108,7 +107,7 @@ class RestorePlanner:
         options = self._options
         call = self._retrier.call
         caller = self._check_caller()
-        level = self._check_cluster()
+        self._check_cluster()
         saved = self._saved_position()
         chain = self._choose_chain(destination, saved)
         self._pin(chain)
@@ -124,7 +123,7 @@ class RestorePlanner:
         listed = call(client.list_indexes)
         declared = [each for each in listed if each.state != "DROPPING"]
         check_no_rebuild(declared, self._target)
-        indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position, level)
+        indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position)
         # An index that an earlier attempt has created is still new: it may give way to the records.
         own = [each for each in declared if each.name not in position.new_indexes]
         new = [each for each in indexes if all(each.name != other.name for other in own)]
@@ -136,7 +135,7 @@ class RestorePlanner:
             inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
         # A failed index refuses no records.
-        idle = [each for each in own if each.state == "FAILED" and level >= FAILED_INDEXES_LEVEL]
+        idle = [each for each in own if each.state == "FAILED"]
         enforced = [each for each in own if each not in idle]
         # A resumed restore has passed these checks, and must reach its end whatever clients have written since.
         contested = [] if is_resumed else self._contested_indexes(enforced)
@@ -247,18 +246,15 @@ class RestorePlanner:
             raise RestoreRefused(f"a restore needs the admin permission, which user {caller.user} does not have")
         return caller.user
 
-    def _check_cluster(self) -> int:
-        """Check that the cluster can take a restore now, and return its feature level."""
+    def _check_cluster(self) -> None:
+        """Check that the cluster can take a restore now."""
         status = self._retrier.call(self._client.admin.status)
-        if status.feature_level < BACKUPS_LEVEL:
-            raise RestoreRefused(f"a restore needs feature level {BACKUPS_LEVEL}: run `ringhold cluster upgrade`")
         for problem in status.problems:
             if problem.reason in ("FROZEN", "STANDBY", "STANDBY_INCOMPLETE"):
                 raise RestoreRefused(f"{problem.message}. Promote or unfreeze it before a restore")
             # Such a cluster would carry out the deletion, and refuse the writes.
             if problem.reason == Reason.DISK_FULL and status.health == "NOT_SERVING":
                 raise RestoreRefused(f"{problem.message}. Add space, or delete records, before a restore")
-        return status.feature_level
 
     def _saved_position(self) -> RestorePosition | None:
         """The position to continue at; None if the restore starts from the beginning."""
@@ -305,27 +301,14 @@ class RestorePlanner:
         )
 
     def _indexes_to_restore(
-        self,
-        archived: Sequence[ArchivedIndex],
-        declared: Sequence[DeclaredIndex],
-        position: RestorePosition,
-        level: int,
+        self, archived: Sequence[ArchivedIndex], declared: Sequence[DeclaredIndex], position: RestorePosition
     ) -> list[ArchivedIndex]:
         present = {each.name: each for each in declared}
         indexes = []
         for index in archived:
             if self._to_prefix or not index.prefix.startswith(self._prefix):
                 continue
-            definition = definition_of(index)
-            needed = max(
-                level_of_rules(index.rules),
-                NAMED_ZONES_LEVEL if definition.has_named_zone else 0,
-                definition.operators_level,
-            )
-            if index.rules > FIRST_RULES and level < needed:
-                raise RestoreRefused(
-                    f"the indexes of the backup need feature level {needed}: run `ringhold cluster upgrade`"
-                )
+            definition_of(index)  # raises Unsupported for a definition of a later release
             differs = f"the cluster has another index {index.name} than the backup"
             if index.name not in present or stands_for(present[index.name], index):
                 indexes.append(index)
@@ -333,7 +316,7 @@ class RestorePlanner:
                 self._events.note(f"warning: {differs}, and keeps its own")
             else:
                 raise RestoreRefused(f"{differs}: remove it with `ringhold index drop {shlex.quote(index.name)}`")
-        check_room([*declared, *(each for each in indexes if each.name not in present)], level)
+        check_room([*declared, *(each for each in indexes if each.name not in present)])
         return indexes
 
     def _stays(self, key: bytes) -> bool:

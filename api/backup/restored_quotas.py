@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ...ring.topology import Quota
 from ..client import Client
-from ..errors import ChangeRefused, InvalidRequest, Unsupported, format_key
+from ..errors import ChangeRefused, InvalidRequest, format_key
 
 
 class QuotaPlan(NamedTuple):
@@ -27,10 +27,7 @@ def plan_quotas(source: Sequence[Quota], present: Mapping[bytes, int], copied: f
 
 def present_quotas(client: Client) -> dict[bytes, int]:
     """The cluster's quotas in bytes, by prefix. Raises RingholdError."""
-    try:
-        return {each.prefix: each.bytes_max for each in client.admin.quotas()}
-    except Unsupported:  # such a release has none
-        return {}
+    return {each.prefix: each.bytes_max for each in client.admin.quotas()}
 
 
 def change_quota(client: Client, prefix: bytes, bytes_max: int | None) -> str:
@@ -40,7 +37,7 @@ def change_quota(client: Client, prefix: bytes, bytes_max: int | None) -> str:
             client.admin.remove_quota(prefix)
         else:
             client.admin.set_quota(prefix, bytes_max)
-    except (ChangeRefused, InvalidRequest, Unsupported) as error:
+    except (ChangeRefused, InvalidRequest) as error:
         return f"the quota of {format_key(prefix)} differs from the source: {error.message}"
     return ""
 

@@ -110,11 +110,10 @@ def scrub_table(reports: Sequence[ScrubReport]) -> RenderableType:
             notes.append(styled(f"{name}: {count_text(report.uncounted, 'group')} not counted", "dim"))
         if report.uncompared:
             skipped = f"the unique indexes of {count_text(report.uncompared, 'group')} were not checked"
-            notes.append(styled(f"{name}: {skipped}: a partition did not answer, or runs version 0.2.0", "yellow"))
+            notes.append(styled(f"{name}: {skipped}: a partition did not answer", "yellow"))
         if report.replicas_uncompared:
             skipped = f"{count_text(report.replicas_uncompared, 'replica')} not fully compared"
-            reason = "replicas lag or are unavailable, or the cluster is below feature level 6"
-            notes.append(styled(f"{name}: {skipped}: {reason}", "yellow"))
+            notes.append(styled(f"{name}: {skipped}: replicas lag or are unavailable", "yellow"))
     return stacked(table, *notes)
 
 

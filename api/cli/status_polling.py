@@ -9,7 +9,7 @@ from ..errors import RingholdError, Unavailable
 from .errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
 from .output import OutputFormat, console, json_line, tab_separated, write_stdout
 from .views.cluster import status_table, status_view
-from .views.moves import blocking_events, events_between, reports_moves, stall_events
+from .views.moves import blocking_events, events_between, stall_events
 
 if TYPE_CHECKING:
     from ..client import Client, ClusterStatus
@@ -48,8 +48,6 @@ def watch(client: "Client", form: OutputFormat, wide: bool = False) -> None:
 
 def statuses_until_settled(client: "Client") -> "Iterator[ClusterStatus]":
     for status in poll_status(client):
-        if not reports_moves(status):
-            raise CommandFailed("the node that answered runs an older release and does not report moves")
         yield status
         if status.is_settled:
             return

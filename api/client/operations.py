@@ -241,7 +241,7 @@ class Patch(Conditional):
         return merge
 
     def _has_edits(self) -> bool:
-        """Whether the patch needs the `edits` message of feature level 3."""
+        """Whether the patch needs the `edits` message."""
         given = self.append, self.add_missing, self.remove, self.remove_where, self.minimum, self.maximum
         if given.count(None) < len(given) or self.keep_ttl is not True:
             return True
@@ -293,7 +293,7 @@ class CompareField:
     False and None support only `==` and `!=`, and a NaN field satisfies only `!=`.
 
     As in a filter, a Decimal, datetime, date or UUID operand converts a stored string before comparing, so
-    `Decimal("9.5")` is less than `"10.00"`. This conversion needs feature level 3. A Decimal is also compared with
+    `Decimal("9.5")` is less than `"10.00"`. A Decimal is also compared with
     stored numbers, whereas an int or a float is compared only with numbers.
     """
 
@@ -413,7 +413,7 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
         text = digits_of("the operand", operand)
     operator = OPERATOR_SIGNS.get(check_str("operator", compare.operator), kv_pb2.OPERATOR_UNSPECIFIED)
     check_relation(path, operator, text.encode())
-    if path and isinstance(operand, Decimal):  # it is valid as a plain number, which earlier releases get
+    if path and isinstance(operand, Decimal):  # it is valid as a plain number
         text = encode_json({"$numberDecimal": text}).decode()
     return kv_pb2.Relation(field=path, operator=operator, operand=text)
 

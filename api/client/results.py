@@ -304,7 +304,7 @@ class OutcomeTables:
 
     The table of `fullest_partition` is at `fullest_ratio` of its limits. At 0.5 or above, requests may fail with
     DEDUPE_FULL. `largest_user` is the user with the largest share of that table, or empty if it is less than a quarter
-    full. `bytes` needs feature level 2.
+    full.
     """
 
     count: int = 0
@@ -347,13 +347,10 @@ class NodeStatus:
     * `unreachable`: the nodes to which this node has no connection.
     * `certificate_expires_in_s`: the time until the certificate expires, or None without TLS.
     * `insecure`: whether other machines can connect without TLS.
-    * `feature_level_max`: the highest feature level that the node supports, or 0 if the responding node does not report
-      levels.
-    * `outcomes`, `transactions`: None if this node or the responding node is too old to report them.
+    * `feature_level_max`: the highest feature level that the node supports.
     * `entries_behind`: the committed log entries that the node's voting replicas are known to lack, ignoring ordinary
-      lag of a few seconds. It is None if this node or the responding node is too old to report lag.
-    * `is_open`: whether the node serves other machines without a token or a certificate, with or without TLS. It is
-      None if this node or the responding node is too old to report it.
+      lag of a few seconds.
+    * `is_open`: whether the node serves other machines without a token or a certificate, with or without TLS.
     * `authority_expires_in_s`: the time until a CA in the certificate's chain expires, which also makes the certificate
       useless. It is None without TLS, and if this node or the responding node is too old to report it.
     * `certificate_lacks_host`: whether clients reject the certificate at the node's gRPC address.
@@ -512,9 +509,9 @@ class ClusterStatus:
       lists the groups that are still moving.
     * `copies`: the snapshot transfers for moves, repairs and returning nodes, stalled ones first and then running ones.
     * `effective_replication_factor`: the lowest number of working replicas of any partition.
-    * `feature_level`: determines which features the cluster uses. It is 0 if the responding node does not report it.
+    * `feature_level`: determines which features the cluster uses.
     * `last_backup`: the latest known backup, or None.
-    * `healing`: what automatic healing is waiting for, or None if the responding node is too old to report it.
+    * `healing`: what automatic healing is waiting for.
     * `continuous_backup`: None unless the cluster has a continuous backup or is a standby.
     * `system_voters`: the target nodes of the system group, or empty if the responding node is too old to report them.
     * `expiring_users`: the users whose last token expires within 14 days, or has expired in the last 14.

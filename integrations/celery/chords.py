@@ -12,8 +12,6 @@ its id as their hash tag:
     lock           held by the worker that sends the body; if it dies, a task that is delivered again takes over
     done           takes the place of the others when the body is sent, so that a late duplicate has no effect
 
-Workers of 0.2.0 may work on the same chord, and fail on a further field in `state`.
-
 Results must outlive the state, but renewing all of them with each new one would take a quadratic number of writes. They
 get twice the chord's TTL instead. A worker that finds no `renewed` record renews them all, and writes that record with
 half the TTL. The keys above are under `celery-taskset-meta-{ID}/`.

@@ -12,9 +12,8 @@ from typing import Any
 from .pattern_characters import VARIANTS_OF_ASCII, Assertion, Dialect
 from .pattern_syntax import NOT_EMPTY, BadPattern, parse_program
 
-MISJUDGED_MARKER = "(?#misjudged)"
-MISJUDGED_TEXT = MISJUDGED_MARKER + r"\A\b\B"
-"""The strings that a collection must test itself: none, until `without_dialects` replaces this by `_UNUSUAL_TEXT`."""
+MISJUDGED_TEXT = r"(?#misjudged)\A\b\B"
+"""Matches nothing, until `without_dialects` replaces it by `_UNUSUAL_TEXT`. Page tokens of collections cover it."""
 
 _UNUSUAL_TEXT = r"[^\t\n\r -~]|\n\z|\A\z"
 r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
@@ -70,7 +69,7 @@ def pattern_with_dialect(compiled: Any) -> dict[str, str]:
 
 
 def without_dialects(canonical_filter: str) -> str:
-    """The filter as a client of version 0.4.0 writes it."""
+    """The filter with its compiled patterns read as PCRE. Page tokens cover this form, so it can't change."""
     unmarked = _MARKED.sub(r"\1", canonical_filter)
     return unmarked.replace(f'"$regex":{json.dumps(MISJUDGED_TEXT)}', f'"$regex":{json.dumps(_UNUSUAL_TEXT)}')
 

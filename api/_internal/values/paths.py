@@ -98,7 +98,7 @@ def next_member(path: str, present: Container[str]) -> tuple[str, str]:
 
 
 def has_escaped_dot(path: str) -> bool:
-    """Whether a path has an escaped dot, at which a leader of version 0.3.0 would end the name."""
+    """Whether a path has an escaped dot, which is part of a name."""
     return "\\." in path
 
 

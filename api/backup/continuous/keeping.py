@@ -4,7 +4,6 @@ import time
 from math import inf
 from threading import Event
 
-from ....ring.feature_levels import SLOTS_LEVEL
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
@@ -123,7 +122,7 @@ def begin_standby(
     if gains_users:
         events.note("warning: the last run had --no-users and this one has not, so the users are copied from now on")
     position = position.started_with(ttl=options.ttl, with_users=with_users)
-    call(note_if_ttls_run, client, position, events)
+    note_if_ttls_run(position, events)
     standby = Standby(client=client, mode=mode, position=position, retrier=retrier, options=options, events=events)
     is_repeated = gains_users and point.marker == position.reached_marker
     changes = None if standby.has(point) and not is_repeated else standby.read_changes(destination, point)
@@ -163,12 +162,9 @@ def initial_position(
     return position
 
 
-def note_if_ttls_run(client: Client, position: StandbyPosition, events: BackupEvents) -> None:
-    effect = "a record can expire in the standby before its renewal arrives"
+def note_if_ttls_run(position: StandbyPosition, events: BackupEvents) -> None:
     if position.ttl == "elapsed":
-        events.note(f"warning: with --ttl elapsed, {effect}")
-    elif client.admin.status().feature_level < SLOTS_LEVEL:
-        events.note(f"warning: below feature level {SLOTS_LEVEL}, {effect}")
+        events.note("warning: with --ttl elapsed, a record can expire in the standby before its renewal arrives")
 
 
 def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:

@@ -4,7 +4,6 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from ....ring.feature_levels import SLOTS_LEVEL
 from ..._internal.wire.slots import SLOT_CHARACTERS_MAX, SLOT_RULE, UNNAMED_SLOT, is_slot_name
 from ...client import Client
 from ..destination import BackupDestination
@@ -33,10 +32,8 @@ def check_slot_name(name: str) -> str:
 
 
 def lacks_slot(client: Client, journal: bytes) -> bool:
-    """Whether surely no slot has this journal. The unnamed slot has no journal, and a 0.3.0 node lists no slots."""
+    """Whether surely no slot has this journal. The unnamed slot has no journal."""
     slots = client.admin.backups.state().journals_by_slot
-    if not slots:
-        return client.admin.status().feature_level >= SLOTS_LEVEL
     return UNNAMED_SLOT not in slots and journal not in slots.values()
 
 
@@ -57,7 +54,6 @@ def stop_following(
     calls = client.admin.backups
     slots = dict(calls.state().journals_by_slot)
     if slot is not None:
-        # A node of version 0.3.0 does not list its only slot.
         names = [slot] if check_slot_name(slot) in (*slots, UNNAMED_SLOT) else []
         problem = f"this cluster has no slot {slot}"
     elif destination is not None:

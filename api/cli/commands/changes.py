@@ -6,7 +6,7 @@ import typer
 
 from ..._internal.durations import parse_duration
 from ..._internal.escaping import escaped
-from ...errors import InvalidRequest, Reason, RingholdError, error_for
+from ...errors import InvalidRequest
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
@@ -212,15 +212,8 @@ def upgrade_cluster(
     from ...client import RaiseFeatureLevel
 
     with options.connect() as client:
-        level = client.admin.status().feature_level or 1  # only the releases of level 1 don't report it
-        try:
-            change = client.admin.change(RaiseFeatureLevel(), dry_run=dry_run)
-        except RingholdError as error:
-            if error.reason not in (Reason.CHANGE_INVALID, Reason.FEATURE_NOT_ENABLED):
-                raise
-            # The request is valid, so the node that got it does not know the operation.
-            refusal = "a node runs a release without feature level 2: restart all nodes with the new release first"
-            raise error_for(Reason.CHANGE_REFUSED, refusal) from error
+        level = client.admin.status().feature_level
+        change = client.admin.change(RaiseFeatureLevel(), dry_run=dry_run)
     options.show(upgrade_view(level, change, is_dry_run=dry_run))
 
 

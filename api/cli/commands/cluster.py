@@ -53,7 +53,8 @@ def show_health(
     end = time.monotonic() + wait
     while True:
         try:
-            status = probed_status(options, is_gate=wait > 0)
+            with options.connect() as client:
+                status = client.admin.status()
         except InvalidRequest:
             raise
         except RingholdError as error:
@@ -71,14 +72,6 @@ def show_health(
         )
     options.show(health_view(status))
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])
-
-
-def probed_status(options: ClientOptions, *, is_gate: bool) -> "ClusterStatus":
-    """The status of the cluster, including the lag of earlier releases. Raises RingholdError."""
-    from ..lag_probes import with_probed_lag
-
-    with options.connect() as client:
-        return with_probed_lag(client.admin.status(), options.connection().tls, is_gate=is_gate)
 
 
 def outage_status(error: RingholdError) -> "ClusterStatus":

@@ -5,7 +5,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....ring.feature_levels import REPLICA_COMPARISON_LEVEL
 from ...errors import InDoubt
 from ..declarations import Commands, option
 from ..errors import ExitCode, UsageError, error_message, exit_code_of, print_error
@@ -44,11 +43,11 @@ def scrub_nodes(
     answered = [report for report in reports if report.error is None]
     if answered:
         options.show(scrub_view(answered))
-    if codes := report_failures(options, reports, rebuild=rebuild):
+    if codes := report_failures(reports, rebuild=rebuild):
         raise typer.Exit(codes[0])
 
 
-def report_failures(options: ClientOptions, reports: "Sequence[ScrubReport]", *, rebuild: bool) -> list[ExitCode]:
+def report_failures(reports: "Sequence[ScrubReport]", *, rebuild: bool) -> list[ExitCode]:
     """Print the errors, and return their exit codes in order of precedence."""
     codes = []
     for report in reports:
@@ -64,17 +63,11 @@ def report_failures(options: ClientOptions, reports: "Sequence[ScrubReport]", *,
     if any(report.damage for report in reports):
         codes.append(ExitCode.FAILURE)
     incomplete = [each for each in reports if each.error is None and (each.replicas_uncompared or each.uncompared)]
-    if incomplete and not rebuild and compares_replicas(options):
+    if incomplete and not rebuild:
         for report in incomplete:
             print_error(f"{report.node}: the scrub is incomplete; repeat it when `ringhold health` succeeds")
             codes.append(ExitCode.UNAVAILABLE)
     return codes
-
-
-def compares_replicas(options: ClientOptions) -> bool:
-    """Whether the cluster's feature level has comparisons. Without them, a scrub can't do more than it has done."""
-    with options.connect() as client:
-        return client.admin.status().feature_level >= REPLICA_COMPARISON_LEVEL
 
 
 def scrub_targets(options: ClientOptions, node: str | None, all_nodes: bool) -> list[tuple[str, str]]:

@@ -135,8 +135,6 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
         for slot in points.slots:
             kept = f"{size_text(slot.bytes)} kept for slot {slot.name}"
             yield styled(f"last point {lag_text(slot.last_point_ms)}, {kept}", "dim")
-        if points.last_point_ms and not points.slots:  # from a node of version 0.3.0
-            yield styled(f"last point {lag_text(points.last_point_ms)}", "dim")
         if points.standby_point_ms:
             yield styled(f"standby as of {lag_text(points.standby_point_ms)}", "dim")
 
@@ -175,7 +173,7 @@ def version_lines(status: "ClusterStatus") -> "Iterator[Text]":
     for each in nodes:
         if each.reachable:
             names.setdefault(each.version, []).append(each.node.name)
-    level = f"feature level {status.feature_level or 1}"  # only releases of level 1 don't report it
+    level = f"feature level {status.feature_level}"
     if len(names) > 1:
         versions = (f"{version} on {', '.join(names[version])}" for version in sorted(names, key=natural_order))
         yield styled(f"{level}; versions: {'; '.join(versions)}", "yellow")

@@ -25,9 +25,7 @@ class StatusEvent(NamedTuple):
 
 
 def move_parts(status: "ClusterStatus") -> "list[RenderableType]":
-    """Whether the cluster is settled, as a line, and a table of moves. Empty if the node does not report moves."""
-    if not reports_moves(status):
-        return []
+    """Whether the cluster is settled, as a line, and a table of moves."""
     if status.is_settled:
         line = styled("settled: no replicas are moving", "green")
     else:
@@ -38,11 +36,6 @@ def move_parts(status: "ClusterStatus") -> "list[RenderableType]":
                 pending += [f"{', '.join(names)} {state}"]
         line = styled(f"not settled: {'; '.join(pending) or 'checking for moves'}", "yellow")
     return [line, *([moves_table(status.moves)] if status.moves else [])]
-
-
-def reports_moves(status: "ClusterStatus") -> bool:
-    """Whether the node that answered reports moves. Older releases report neither moves nor a replication factor."""
-    return status.replication_factor > 0
 
 
 def copied_text(moves: "Sequence[Move]") -> str:

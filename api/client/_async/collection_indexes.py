@@ -163,12 +163,7 @@ class AsyncCollectionIndexes:
 
     async def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
         """Returns a checker for the records under `keys`, which may be those of one shard."""
-        try:
-            existing = (await index_listing(self._sender, timeout)).indexes
-        except Unsupported:  # below feature level 2
-            if self._indexes:
-                raise
-            existing = {}
+        existing = (await index_listing(self._sender, timeout)).indexes
         undeclared = self._undeclared_among(existing.values())
         return RecordChecker(keys=keys, indexes=self._indexes, existing=existing, undeclared=undeclared)
 

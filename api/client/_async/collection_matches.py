@@ -10,14 +10,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, SCAN_COUNTS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
-from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
 from ...errors import (
     TRANSIENT_ERRORS,
-    AccessDenied,
     ConditionNotMet,
     Conflict,
     Incomplete,
@@ -25,10 +22,9 @@ from ...errors import (
     InvalidRequest,
     Reason,
     RingholdError,
-    Unsupported,
 )
 from ...limits import KIB
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
 from .._core import wire
 from .._core.query_pages import criteria_of
@@ -38,7 +34,7 @@ from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, Delete, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
-from .paging import all_pages, check_moving_records, in_order_of_values, moving_records_error
+from .paging import all_pages, in_order_of_values
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -96,35 +92,21 @@ async def pages_of(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
         yield list(map(record_of, page))
 
 
-async def only_page(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
-    """Yields the pages of a query that replaces a walk. Fails if there are several, as a record could be missed."""
-    async for page in pages_of(results):
-        if results.next_page_token is not None:
-            raise moving_records_error()
-        yield page
-
-
 async def walk_records(
     client: "AsyncClient",
     request: QueryRequest | DeleteMatchesRequest,
-    otherwise: Callable[[], AsyncIterator[list[Record]]],
     timeout: Duration | None,
     consistency: Consistency = "linearizable",
 ) -> AsyncIterator[list[Record]]:
-    """Yields pages from a walk, or from `otherwise` below feature level 4. A record may no longer match."""
+    """Yields the pages of a walk. A record may no longer match."""
     request.walk = True
     request.page_token = b""
-    while (page := await sender_of(client).bulk_read(request, timeout)).HasField("walked"):
+    async for page in all_pages(sender_of(client), request, timeout):
         keys = page.walked.keys
         for start in range(0, len(keys), RECORDS_PER_READ_MAX):
             page_keys = keys[start : start + RECORDS_PER_READ_MAX]
             found = await client.get_many(page_keys, consistency=consistency, timeout=timeout)
             yield [each for each in found if each is not None]
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
-    async for records in otherwise():
-        yield records
 
 
 async def check_readings(wanted: ModelFilter, candidates: Callable[[], AsyncResults[Any]]) -> None:
@@ -164,8 +146,7 @@ async def counted_in_one_scan(
     client: "AsyncClient", wanted: ModelFilter, prefix: bytes, timeout: Duration | None
 ) -> int | None:
     """Counts with one scan, where `counted_by_nodes` needs two. Returns None if a candidate may be in doubt."""
-    sender = sender_of(client)
-    if not wanted.doubts or sender.core.routing.feature_level < SCAN_COUNTS_LEVEL:
+    if not wanted.doubts:
         return None
     doubts = text_of({"$or": wanted.doubts})
     if len(doubts.encode()) > DOUBTS_BYTES_MAX or wanted.among(wanted.doubts) is None:
@@ -174,7 +155,7 @@ async def counted_in_one_scan(
     request.aggregation.refuse_if = doubts
     total = 0
     try:
-        async for page in all_pages(sender, request, timeout):
+        async for page in all_pages(sender_of(client), request, timeout):
             total += sum(group.count for part in page.parts for group in part.groups)
     except Conflict as error:
         if error.reason != Reason.RECORD_NOT_AGGREGATABLE:
@@ -184,28 +165,15 @@ async def counted_in_one_scan(
 
 
 async def aggregate_in_nodes(
-    client: "AsyncClient",
-    wanted: ModelFilter,
-    asked: "ModelAggregation",
-    fetch: Callable[["NamedAggregation"], Awaitable["Aggregate"]],
-    count: Count,
+    wanted: ModelFilter, asked: "ModelAggregation", fetch: Callable[["NamedAggregation"], Awaitable["Aggregate"]]
 ) -> "Aggregate | None":
-    """Returns the nodes' aggregate, or None if the client must compute it because records may be in doubt.
-
-    The nodes test for doubts as they aggregate. Below VALUES_LEVEL they can't, so any doubt is left to the client.
-    """
+    """Returns the nodes' aggregate, or None if the client must compute it because they find a record in doubt."""
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
     if doubts:
-        if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
+        if wanted.among(doubts) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
-        routing = sender_of(client).core.routing
-        if routing.feature_level < VALUES_LEVEL and await count(doubtful):
-            return None
-        if routing.feature_level < VALUES_LEVEL:  # a new client has learned the level from that count
-            return None
-        text = without_dialects(text) if routing.feature_level < PYTHON_PATTERNS_LEVEL else text
         named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
     try:
         return await fetch(named)
@@ -244,7 +212,7 @@ async def selected_entries(
         request = request_of(query)
         request.count_only = request.walk = True
         while True:
-            response = await _walked_page(client, request, timeout)
+            response = await sender_of(client).bulk_read(request, timeout)
             entries = response.walked
             for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
                 span = slice(start, start + RECORDS_PER_READ_MAX)
@@ -256,20 +224,6 @@ async def selected_entries(
     while page is not None:
         yield [(each.index_value, each.record) for each in page]
         page = await matches._next_page()
-
-
-async def _walked_page(
-    client: "AsyncClient", request: GetByIndexRequest, timeout: Duration | None
-) -> GetByIndexResponse:
-    """Returns a page of a walk. Below feature level 4, nodes refuse the request or answer it with a count."""
-    try:
-        response: GetByIndexResponse = await sender_of(client).bulk_read(request, timeout)
-    except (AccessDenied, Unsupported):
-        check_moving_records(sender_of(client))
-        raise
-    if not response.HasField("walked"):
-        raise moving_records_error()
-    return response
 
 
 async def records_of(entries: AsyncIterator[list[tuple[bytes, Record]]]) -> AsyncIterator[list[Record]]:

@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
-from ....ring.feature_levels import WALKS_LEVEL
 from ..._internal.arguments import (
     Duration,
 )
@@ -13,11 +12,9 @@ from ...errors import (
     Incomplete,
     Reason,
     RingholdError,
-    error_for,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
-    DeleteMatchesRequest,
     ListIndexesRequest,
 )
 from .._core.declared_indexes import (
@@ -72,26 +69,6 @@ async def all_pages(sender: AsyncSender, request: Any, timeout: Duration | None)
         request.page_token = page.next_page_token
 
 
-async def counted_entries(sender: AsyncSender, request: Any, timeout: Duration | None) -> AsyncIterator[Any]:
-    """Yields the pages of a count in an index."""
-    async for page in all_pages(sender, request, timeout):
-        if page.next_page_token and not request.page_token:
-            check_moving_records(sender)
-        yield page
-
-
-def check_moving_records(sender: AsyncSender) -> None:
-    """Refuses a count of several pages if the cluster's feature level is too low to make it exact."""
-    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
-        raise moving_records_error()
-
-
-def moving_records_error() -> RingholdError:
-    problem = f"below feature level {WALKS_LEVEL}, this call could miss or repeat a record that moves in the index"
-    message = f"{problem} meanwhile: run `ringhold cluster upgrade`"
-    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(WALKS_LEVEL)})
-
-
 async def value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:
     counts: dict[bytes | None, int] = {}
     async for page in pages:
@@ -108,9 +85,8 @@ def in_order_of_values(counts: Mapping[bytes | None, int]) -> list[ValueCount]:
 
 async def delete_pages(sender: AsyncSender, request: Any, timeout_s: float) -> int:
     count = 0
-    counts_entries = isinstance(request, DeleteMatchesRequest) and request.dry_run
     try:
-        async for page in (counted_entries if counts_entries else all_pages)(sender, request, timeout_s):
+        async for page in all_pages(sender, request, timeout_s):
             count += page.count
     except TRANSIENT_ERRORS as error:
         if getattr(request, "dry_run", False) or not request.page_token:

@@ -60,7 +60,7 @@ class AsyncTransaction:
     ) -> TransactionResult:
         """Executes the transaction. If an operation fails, its error is raised and nothing changes.
 
-        Transactions across partitions need feature level 2. See `AsyncClient.set` for InDoubt.
+        See `AsyncClient.set` for InDoubt.
         """
         self._was_committed = True
         call = self._core.transact(self._parts, request_id, anchor, timeout)

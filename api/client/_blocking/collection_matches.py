@@ -11,14 +11,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ....ring.feature_levels import PYTHON_PATTERNS_LEVEL, SCAN_COUNTS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
-from ..._internal.filters.python_patterns import without_dialects
 from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
 from ...errors import (
     TRANSIENT_ERRORS,
-    AccessDenied,
     ConditionNotMet,
     Conflict,
     Incomplete,
@@ -26,10 +23,9 @@ from ...errors import (
     InvalidRequest,
     Reason,
     RingholdError,
-    Unsupported,
 )
 from ...limits import KIB
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
 from .._core import wire
 from .._core.query_pages import criteria_of
@@ -39,7 +35,7 @@ from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, Delete, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import Results
-from .paging import all_pages, check_moving_records, in_order_of_values, moving_records_error
+from .paging import all_pages, in_order_of_values
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -97,35 +93,21 @@ def pages_of(results: Results[Any]) -> Iterator[list[Record]]:
         yield list(map(record_of, page))
 
 
-def only_page(results: Results[Any]) -> Iterator[list[Record]]:
-    """Yields the pages of a query that replaces a walk. Fails if there are several, as a record could be missed."""
-    for page in pages_of(results):
-        if results.next_page_token is not None:
-            raise moving_records_error()
-        yield page
-
-
 def walk_records(
     client: "Client",
     request: QueryRequest | DeleteMatchesRequest,
-    otherwise: Callable[[], Iterator[list[Record]]],
     timeout: Duration | None,
     consistency: Consistency = "linearizable",
 ) -> Iterator[list[Record]]:
-    """Yields pages from a walk, or from `otherwise` below feature level 4. A record may no longer match."""
+    """Yields the pages of a walk. A record may no longer match."""
     request.walk = True
     request.page_token = b""
-    while (page := sender_of(client).bulk_read(request, timeout)).HasField("walked"):
+    for page in all_pages(sender_of(client), request, timeout):
         keys = page.walked.keys
         for start in range(0, len(keys), RECORDS_PER_READ_MAX):
             page_keys = keys[start : start + RECORDS_PER_READ_MAX]
             found = client.get_many(page_keys, consistency=consistency, timeout=timeout)
             yield [each for each in found if each is not None]
-        if not page.next_page_token:
-            return
-        request.page_token = page.next_page_token
-    for records in otherwise():
-        yield records
 
 
 def check_readings(wanted: ModelFilter, candidates: Callable[[], Results[Any]]) -> None:
@@ -163,8 +145,7 @@ def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Cou
 
 def counted_in_one_scan(client: "Client", wanted: ModelFilter, prefix: bytes, timeout: Duration | None) -> int | None:
     """Counts with one scan, where `counted_by_nodes` needs two. Returns None if a candidate may be in doubt."""
-    sender = sender_of(client)
-    if not wanted.doubts or sender.core.routing.feature_level < SCAN_COUNTS_LEVEL:
+    if not wanted.doubts:
         return None
     doubts = text_of({"$or": wanted.doubts})
     if len(doubts.encode()) > DOUBTS_BYTES_MAX or wanted.among(wanted.doubts) is None:
@@ -173,7 +154,7 @@ def counted_in_one_scan(client: "Client", wanted: ModelFilter, prefix: bytes, ti
     request.aggregation.refuse_if = doubts
     total = 0
     try:
-        for page in all_pages(sender, request, timeout):
+        for page in all_pages(sender_of(client), request, timeout):
             total += sum(group.count for part in page.parts for group in part.groups)
     except Conflict as error:
         if error.reason != Reason.RECORD_NOT_AGGREGATABLE:
@@ -183,28 +164,15 @@ def counted_in_one_scan(client: "Client", wanted: ModelFilter, prefix: bytes, ti
 
 
 def aggregate_in_nodes(
-    client: "Client",
-    wanted: ModelFilter,
-    asked: "ModelAggregation",
-    fetch: Callable[["NamedAggregation"], "Aggregate"],
-    count: Count,
+    wanted: ModelFilter, asked: "ModelAggregation", fetch: Callable[["NamedAggregation"], "Aggregate"]
 ) -> "Aggregate | None":
-    """Returns the nodes' aggregate, or None if the client must compute it because records may be in doubt.
-
-    The nodes test for doubts as they aggregate. Below VALUES_LEVEL they can't, so any doubt is left to the client.
-    """
+    """Returns the nodes' aggregate, or None if the client must compute it because they find a record in doubt."""
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
     if doubts:
-        if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
+        if wanted.among(doubts) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
-        routing = sender_of(client).core.routing
-        if routing.feature_level < VALUES_LEVEL and count(doubtful):
-            return None
-        if routing.feature_level < VALUES_LEVEL:  # a new client has learned the level from that count
-            return None
-        text = without_dialects(text) if routing.feature_level < PYTHON_PATTERNS_LEVEL else text
         named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
     try:
         return fetch(named)
@@ -243,7 +211,7 @@ def selected_entries(
         request = request_of(query)
         request.count_only = request.walk = True
         while True:
-            response = _walked_page(client, request, timeout)
+            response = sender_of(client).bulk_read(request, timeout)
             entries = response.walked
             for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
                 span = slice(start, start + RECORDS_PER_READ_MAX)
@@ -255,18 +223,6 @@ def selected_entries(
     while page is not None:
         yield [(each.index_value, each.record) for each in page]
         page = matches._next_page()
-
-
-def _walked_page(client: "Client", request: GetByIndexRequest, timeout: Duration | None) -> GetByIndexResponse:
-    """Returns a page of a walk. Below feature level 4, nodes refuse the request or answer it with a count."""
-    try:
-        response: GetByIndexResponse = sender_of(client).bulk_read(request, timeout)
-    except (AccessDenied, Unsupported):
-        check_moving_records(sender_of(client))
-        raise
-    if not response.HasField("walked"):
-        raise moving_records_error()
-    return response
 
 
 def records_of(entries: Iterator[list[tuple[bytes, Record]]]) -> Iterator[list[Record]]:

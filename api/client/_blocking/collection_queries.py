@@ -42,9 +42,7 @@ from .collection_matches import (
     check_readings,
     count_tested,
     counted_in_one_scan,
-    only_page,
     open_filtered,
-    pages_of,
     walk_records,
 )
 from .queries import Query, first_result, source_of
@@ -377,45 +375,26 @@ class PlannedCalls:
     def candidates(self, chosen: PlannedSelection) -> Query[Record]:
         return self.query(chosen, chosen.filter.sent)
 
-    def walk(
-        self, chosen: PlannedSelection, otherwise: Callable[[], Iterator[list[Record]]] | None = None
-    ) -> Iterator[list[Record]]:
-        """Returns pages with each candidate once, even if it moves in its index. See `walk_records` for `otherwise`."""
+    def walk(self, chosen: PlannedSelection) -> Iterator[list[Record]]:
+        """Returns pages with each candidate once, even if it moves in its index."""
         allow_scan = self._options.get("allow_scan", False)
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=allow_scan)
         request = QueryRequest(criteria=criteria, limit=1)
         if (consistency := self._options.get("consistency", "linearizable")) == "stale":
             request.consistency = CONSISTENCY_STALE
-        return walk_records(
-            self._client, request, otherwise or partial(self._each_once, chosen), self._timeout, consistency
-        )
-
-    def _each_once(self, chosen: PlannedSelection) -> Iterator[list[Record]]:
-        """Replaces a walk. It uses an index only if no record can move between two pages, and otherwise scans."""
-        results = self.candidates(chosen)
-        first = results._next_page() or []
-        if results.next_page_token is None or (self._indexes.with_present(chosen, self._timeout)).has_one_entry:
-            yield first
-            pages = pages_of(results)
-        else:
-            pages = pages_of(self._client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=self._timeout))
-        for page in pages:
-            yield page
+        return walk_records(self._client, request, self._timeout, consistency)
 
     def count(self, selection: PlannedSelection) -> int:
         """Counts the matching objects. The nodes count them unless the client has to test some candidates."""
 
         def count(chosen: PlannedSelection) -> int:
-            def by_index() -> Iterator[list[Record]]:
-                results = self.query(selection, chosen.filter.sent)
-                return pages_of(results) if chosen.has_one_entry else only_page(results)
 
             is_stale = self._options.get("consistency") == "stale"
             if self._options.get("allow_scan") and not (is_stale or chosen.may_use_index):
                 total = counted_in_one_scan(self._client, chosen.filter, chosen.prefix, self._timeout)
                 if total is not None:
                     return total
-            candidates = partial(self.walk, chosen, by_index if is_stale else None)
+            candidates = partial(self.walk, chosen)
             return count_tested(chosen.filter, lambda text: self.query(selection, text).count(), candidates)
 
         return run_planned(self._indexes, selection, count, self._timeout)

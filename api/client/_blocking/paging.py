@@ -5,7 +5,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from ....ring.feature_levels import WALKS_LEVEL
 from ..._internal.arguments import (
     Duration,
 )
@@ -15,11 +14,9 @@ from ...errors import (
     Incomplete,
     Reason,
     RingholdError,
-    error_for,
 )
 from ...proto.ringhold.v1.indexes_pb2 import ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
-    DeleteMatchesRequest,
     ListIndexesRequest,
 )
 from .._core.declared_indexes import (
@@ -73,26 +70,6 @@ def all_pages(sender: Sender, request: Any, timeout: Duration | None) -> Iterato
         request.page_token = page.next_page_token
 
 
-def counted_entries(sender: Sender, request: Any, timeout: Duration | None) -> Iterator[Any]:
-    """Yields the pages of a count in an index."""
-    for page in all_pages(sender, request, timeout):
-        if page.next_page_token and not request.page_token:
-            check_moving_records(sender)
-        yield page
-
-
-def check_moving_records(sender: Sender) -> None:
-    """Refuses a count of several pages if the cluster's feature level is too low to make it exact."""
-    if 0 < sender.core.routing.feature_level < WALKS_LEVEL:  # 0 means unknown
-        raise moving_records_error()
-
-
-def moving_records_error() -> RingholdError:
-    problem = f"below feature level {WALKS_LEVEL}, this call could miss or repeat a record that moves in the index"
-    message = f"{problem} meanwhile: run `ringhold cluster upgrade`"
-    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(WALKS_LEVEL)})
-
-
 def value_counts(pages: Iterator[Any]) -> list[ValueCount]:
     counts: dict[bytes | None, int] = {}
     for page in pages:
@@ -109,9 +86,8 @@ def in_order_of_values(counts: Mapping[bytes | None, int]) -> list[ValueCount]:
 
 def delete_pages(sender: Sender, request: Any, timeout_s: float) -> int:
     count = 0
-    counts_entries = isinstance(request, DeleteMatchesRequest) and request.dry_run
     try:
-        for page in (counted_entries if counts_entries else all_pages)(sender, request, timeout_s):
+        for page in all_pages(sender, request, timeout_s):
             count += page.count
     except TRANSIENT_ERRORS as error:
         if getattr(request, "dry_run", False) or not request.page_token:

@@ -26,7 +26,7 @@ from .._core.wire import copy_message
 from ..operations import EDIT_NAMES, Patch
 from ..results import Match, QueryExplanation, Record
 from .diagnostics import Diagnostics
-from .paging import check_moving_records, delete_pages, fetch_and_resize
+from .paging import delete_pages, fetch_and_resize
 from .sender import sender_of
 
 if TYPE_CHECKING:
@@ -150,8 +150,6 @@ class QuerySource(ABC):
             if not page.next_page_token:
                 self.diagnostics.after_result(count)
                 return count
-            if not request.page_token:
-                check_moving_records(self.diagnostics.sender)
             request.page_token = page.next_page_token
 
     def restarted(self) -> "QuerySource":

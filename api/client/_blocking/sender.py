@@ -150,13 +150,11 @@ class Sender:
         if whole.surely_fits:
             results = whole.results(self.connections.run_all(whole.calls, self.outcome_of))
         else:
-            from .._core.long_batch import LongBatch, limits_to_cut_by
+            from .._core.long_batch import LongBatch
 
             if not self.core.routing.cluster_id:  # the topology has the limits
                 self.bulk_read(TopologyRequest(), timeout)
-            batch = LongBatch(
-                whole=whole, given_id=request_id, reported=limits_to_cut_by(self.core.routing, request_id)
-            )
+            batch = LongBatch(whole=whole, given_id=request_id, reported=self.core.routing.batch_limits)
             for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
                 batch.check(markers, self.connections.run_all(markers.calls, self.outcome_of))
             for chunk in batch.chunks():

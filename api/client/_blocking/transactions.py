@@ -14,7 +14,6 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
-from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
 from ..._internal.host.system import suspended_s
@@ -26,7 +25,6 @@ from ...errors import (
     Reason,
     TransactionConflict,
 )
-from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
 from .._core.outside_calls import FunctionRun, SelfConflicts, current_run, note_nested_reads, running
@@ -170,7 +168,7 @@ class TransactionScope(Generic[Decoded, Key]):
         The function runs again if the result changes before the commit, including when a new record starts to match.
         See `Client.query` for the arguments. A query within one shard never needs `allow_scan`.
 
-        The commit is cheaper if all queries stay within the same shard. Otherwise it needs feature level 6.
+        The commit is cheaper if all queries stay within the same shard.
 
         The queries in a run can examine at most 5,000 records and 8 MiB in total, and return 3 MiB each. Beyond that,
         they raise InvalidRequest.
@@ -330,7 +328,7 @@ def run_transaction(
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
             except Exception:  # it counts only if the function has read a consistent state
-                if (snapshot := validate(client, reads, timeout)) is None:
+                if (snapshot := validate_reads(client, reads, timeout)) is None:
                     raise
             else:
                 run.check_direct_reads()
@@ -380,22 +378,13 @@ def check_has_run(result: object) -> None:
 def commit(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
     """Commits a run, or only validates it if it has no writes. Returns None on success."""
     if not reads.writes:
-        return validate(client, reads, timeout)
+        return validate_reads(client, reads, timeout)
     for key, check in reads.before_commit.items():
         check(key)
     # Without a branch `otherwise`, a commit that has lost waits for no lock.
     transaction = client.transact().when(*reads.comparisons(reads.read)).then(*reads.writes.values())
     done = transaction.commit(timeout=timeout)
     return None if done.succeeded else {}
-
-
-def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Records | None:
-    """Like `validate_reads`, but repeats a run that hit the size limit of a feature level raised since."""
-    if reads.needs_higher_level:  # a client that refuses before it sends anything would never learn of an upgrade
-        topology = sender_of(client).bulk_read(TopologyRequest(), timeout)
-        if topology.feature_level >= LARGE_TRANSACTIONS_LEVEL:
-            return {}
-    return validate_reads(client, reads, timeout)
 
 
 class Reader(Protocol):

@@ -11,7 +11,6 @@ from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation
 from .calls import Call, CallContext, Effect, Fail, Finish
-from .earlier_nodes import explained
 from .retry_groups import OperationResult, RetryGroup, group_operations
 from .retry_state import MutationRetryState, ReadRetryState, log_time_in
 from .wire import error_in
@@ -81,7 +80,7 @@ class BatchCall(Call[list[OperationResult]]):
             retries = group.retries
             if not isinstance(retries, MutationRetryState) or retries.anchor is not None:
                 continue
-            if not (retries.is_named and retries.must_ask_for_anchor(routing.feature_level)):
+            if not retries.is_named:
                 retries.anchor = routing.log_time_ms(group.partition, now)
             if retries.anchor is None and not group.is_complete:
                 without_anchor.append(group)
@@ -208,7 +207,7 @@ class BatchCall(Call[list[OperationResult]]):
         return results
 
     def _error_of(self, position: int, result: kv_pb2.OperationResult, now: float) -> RingholdError:
-        error = explained(error_in(result), self._requests[position])
+        error = error_in(result)
         partition = self._context.routing.partition_of(self._keys[position])
         if partition is not None:
             self._context.routing.observe_log_time(partition, log_time_in(error), now)

@@ -32,7 +32,6 @@ from ..results import ClusterActivity, ClusterChange, Record, Resolution, Transa
 from . import wire
 from .access import AccessChange, check_token, credentials
 from .calls import (
-    AnyReleaseCall,
     BackupCall,
     Call,
     CallContext,
@@ -251,7 +250,7 @@ class ClientCore:
     def activity(self, request: Message, timeout: Duration | None) -> Call[ClusterActivity]:
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         parse = partial(wire.result_of, ClusterActivity)
-        return AnyReleaseCall(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
+        return ReadCall(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
 
     def usage(self, request: usage_pb2.CountUsageRequest, timeout: Duration | None) -> Call[Usage]:
         request.count_id = self._request_id(None)

@@ -3,11 +3,9 @@
 from copy import copy
 from typing import Any
 
-from ....ring.feature_levels import READ_TOKENS_LEVEL
 from ..._internal.wire.read_tokens import key_of_query
-from ...errors import Reason, error_for
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from .calls import CallContext, Effect, Fail, Finish, ReadCall
+from .calls import CallContext, Effect, Finish, ReadCall
 
 
 class GuardedQueryCall(ReadCall[QueryResponse]):
@@ -23,9 +21,6 @@ class GuardedQueryCall(ReadCall[QueryResponse]):
         super().__init__(context, self._turn_key, timeout_s, request, lambda response: response)
 
     def _handle_response(self, response: Any, _now: float) -> Effect[QueryResponse]:
-        if not response.read_token:  # an earlier release ignores `with_read_token`
-            message = f"a query of a transaction needs feature level {READ_TOKENS_LEVEL}: upgrade all nodes"
-            return Fail(error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(READ_TOKENS_LEVEL)}))
         self._context.routing.observe_epoch(response.topology_epoch)
         # Turns work only at the leader, which a topology from the middle of an election does not name.
         self._context.routing.observe_served(self._partition(), self._address)

@@ -3,8 +3,8 @@
 The cuts and the chunks' ids depend only on the operations and the batch's id. A repeated call therefore sends the same
 commands under the same ids, and each is applied once. Changing either rule breaks that across client releases.
 
-Clients up to 0.4.0 never cut, so a batch with the caller's id stays whole if the nodes may accept it. Their limits
-decide only that, and never where the cuts are.
+A batch with the caller's id stays whole if the nodes may accept it. Their limits decide only that, and never where the
+cuts are.
 
 If the list or the limits change before a call is repeated, it could be applied both whole and in chunks, whose ids
 differ. So a batch that is cut first uses up the caller's id in each partition that it writes, with a *marker*: a write
@@ -14,7 +14,6 @@ whose condition fails. The partition stores that outcome, and rejects any other 
 from collections.abc import Iterator, Sequence
 from hashlib import sha256
 
-from ....ring.feature_levels import CHECKED_BATCH_IDS_LEVEL
 from ..._internal.arguments import to_bytes
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
 from ..._internal.wire.status import LOGGED_REFUSALS
@@ -53,10 +52,10 @@ class LongBatch:
     """A batch that may need several requests. `given_id` is the caller's request id, if any.
 
     Send and `check` the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
-    Without limits `reported` by the nodes, the batch stays whole.
+    `reported` has the limits of the nodes.
     """
 
-    def __init__(self, *, whole: SplitBatch, given_id: bytes | None, reported: Limits | None) -> None:
+    def __init__(self, *, whole: SplitBatch, given_id: bytes | None, reported: Limits) -> None:
         self._whole = whole
         self._given_id = given_id
         self._reported = reported
@@ -100,8 +99,6 @@ class LongBatch:
 
     def _may_fit(self) -> bool:
         """Whether to send the batch whole although it exceeds the default limits by which it would be cut."""
-        if self._reported is None:
-            return True
         if self._given_id:
             return self._is_within_any(NODE_LIMITS, self._reported)
         if self._reported == Limits():  # `_spans` has the answer
@@ -124,13 +121,6 @@ class LongBatch:
             return is_drawn(self._given_id) and self._given_id.startswith(CHUNK_MARK, REQUEST_ID_BYTES)
         writes = [each for each in self._whole.operations if not isinstance(each, Get)]
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
-
-
-def limits_to_cut_by(routing: Routing, given_id: bytes | None) -> Limits | None:
-    """The nodes' batch limits, or None if the batch must stay whole because a gateway might ignore the markers."""
-    if given_id and routing.feature_level < CHECKED_BATCH_IDS_LEVEL:
-        return None
-    return routing.batch_limits
 
 
 def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator[slice]:

@@ -52,7 +52,7 @@ def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> Merg
     response = type(first)()
     response.topology_epoch = epoch
     response.examined = examined
-    # `join_offer` permits coalescing such lookups. Nodes of 0.3.0 leave it empty, and `max` picks one that is set.
+    # `join_offer` permits coalescing such lookups. `max` picks one that is set.
     if not isinstance(first, kv_pb2.ScanResponse):
         response.join_offer = max([each.join_offer for each in results])
     if is_of_index:

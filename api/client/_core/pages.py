@@ -31,7 +31,6 @@ from ..results import Match, Record
 from . import wire
 from .calls import UNANSWERED
 from .config import ClientConfig
-from .earlier_nodes import remove_dialects
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
@@ -84,9 +83,6 @@ class Pages:
     `flags` are set in the query, such as `descending`. `behind_ms` is the maximum so far, or None if unknown for a
     page. With the default `page_size`, pages grow as long as they take less than `budget_s`.
     """
-
-    _is_start_exact = False
-    """Whether every node leaves out the items before `start_at`. For find and scan, an earlier release does not."""
 
     def __init__(
         self,
@@ -178,7 +174,7 @@ class Pages:
             return None
         query = self._query
         may_drop = self._key_prefix or self._has_dropped
-        if self._left is None or may_drop or (self._first is not None and not self._is_start_exact):
+        if self._left is None or may_drop:
             query.limit = self._page_size
         else:
             # Going back, it also reads the item at `_first_returned`, and one more to see if others precede.
@@ -311,7 +307,8 @@ class Pages:
         for field, _ in selection.ListFields():
             if field.name not in SELECTING_FIELDS:
                 selection.ClearField(field.name)
-        remove_dialects(selection)  # tokens outlast an upgrade
+        if selection.filter:
+            selection.filter = filter_in_token(selection.filter)
         return xxh32_digest(sized(self._key_prefix) + selection.SerializeToString(deterministic=True))
 
 
@@ -321,6 +318,15 @@ def _stored_pages() -> ModuleType:
     from . import stored_pages
 
     return stored_pages
+
+
+def filter_in_token(text: str) -> str:
+    """A filter in the form that the checksum of a token covers. Tokens never expire, so that form can't change."""
+    if "(?#" not in text:
+        return text
+    from ..._internal.filters.python_patterns import without_dialects  # an application without filters starts faster
+
+    return without_dialects(text)
 
 
 def position_of(item: Match[Any] | Record | bytes) -> Position:

@@ -6,20 +6,18 @@ from typing import Any, cast
 
 from xxhash import xxh32_digest
 
-from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, to_bytes
 from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.sort_orders import order_fields
 from ..._internal.indexes.text_times import check_order_of_times
 from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
-from ...errors import InvalidRequest, Reason, error_for
+from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
 from ..results import Match, QueryExplanation
 from . import wire
-from .earlier_nodes import remove_dialects
-from .pages import Pages, encode_token
+from .pages import Pages, encode_token, filter_in_token
 
 OFFSET_MARK = b"\x00offset"
 """Replaces the node's token while the offset that follows is not yet skipped. No node's token begins like this."""
@@ -53,7 +51,6 @@ def query_request(
 class QueryPages(Pages):
     """The pages of a `QueryRequest`. Its items are matches, whose index values only serve as positions."""
 
-    _is_start_exact = True
     _first_limit = 0  # the size of the first request, if `begin_with` has set one
     _is_first_response = True
     _last_match: Sequence[Match[Any]] = ()
@@ -172,9 +169,6 @@ class QueryPages(Pages):
 
     def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
         if self.request.offset:
-            if not page.HasField("skipped"):
-                message = f"an offset needs feature level {SORT_LEVEL}, and a node of an earlier release has answered"
-                raise error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(SORT_LEVEL)})
             self._skip = 0
         items = super()._items_in(page, merged)
         self.is_one_read &= self._is_first_response and not page.inexact
@@ -199,7 +193,7 @@ class QueryPages(Pages):
     def _checksum(self) -> bytes:
         selection = queries_pb2.QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
         selection.criteria.ClearField("allow_scan")
-        remove_dialects(selection)  # tokens outlast an upgrade
+        selection.criteria.filter = filter_in_token(selection.criteria.filter)
         return xxh32_digest(b"query" + selection.SerializeToString(deterministic=True))
 
 

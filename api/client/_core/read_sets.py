@@ -13,7 +13,6 @@ from itertools import islice
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ....ring.feature_levels import REREAD_VALIDATION_LEVEL
 from ..._internal.arguments import check_seconds
 from ..._internal.wire.read_tokens import (
     STRIPES,
@@ -30,8 +29,6 @@ from ..._internal.wire.read_tokens import (
 from ..._internal.wire.transactions import (
     TRANSACTION_READS_MAX,
     check_operation_counts,
-    is_size_enabled,
-    size_not_enabled,
 )
 from ...errors import format_key
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
@@ -64,8 +61,6 @@ class ReadSet:
         self.given: dict[bytes, list[GivenObject]] = {}
         """The objects that the function has for each key. A write recognizes the elements of lists by them."""
         self.has_ended = False
-        self.needs_higher_level = False
-        """Whether a read or write was refused because of the feature level that the client knows."""
         self.lock = threading.RLock()
         """Guards against the function's threads. Never held during I/O or application code, which may await one."""
         self._key_locks: dict[bytes, threading.RLock] = {}
@@ -79,7 +74,6 @@ class ReadSet:
         """The results of the queries, whose tokens cover their versions."""
         self._snapshot = snapshot
         self._routing = routing
-        self._level_at_start = routing.feature_level
         self._reads_during_restores = routing.reads_during_restores
 
     def close(self) -> None:
@@ -257,7 +251,7 @@ class ReadSet:
     @property
     def can_be_reread(self) -> bool:
         """Whether equal versions in two reads prove that a record was unchanged in between."""
-        if self._snapshot or self._level_at_start < REREAD_VALIDATION_LEVEL:
+        if self._snapshot:
             return False  # such reads do not report a restore
         return self._routing.reads_during_restores == self._reads_during_restores
 
@@ -291,14 +285,7 @@ class ReadSet:
 
     def _check_size_limits(self, *, reads: int = 0, writes: int = 0) -> None:
         self.check_open()
-        reads += self.count
-        writes += len(self.writes)
-        level = self._routing.feature_level
-        # A function may catch this and commit what it has so far. While the level is unknown, the gateway checks.
-        if level and not is_size_enabled(reads + writes, level):
-            self.needs_higher_level = True
-            raise size_not_enabled(reads + writes)
-        check_operation_counts(reads=reads, writes=writes)
+        check_operation_counts(reads=reads + self.count, writes=writes + len(self.writes))
 
 
 def scans(read: ReadRanges, key: bytes) -> bool:

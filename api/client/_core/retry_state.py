@@ -7,7 +7,6 @@ do not prove that the first attempt was not applied. See docs/reference/grpc.md.
 from random import Random
 from typing import Protocol
 
-from ....ring.feature_levels import ANCHOR_WANTED_LEVEL
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
 from ..._internal.wire.status import is_logged
 from ...errors import (
@@ -21,7 +20,6 @@ from ...errors import (
     in_doubt,
     number_in,
 )
-from .earlier_nodes import below_level
 
 UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.NOT_READY, Reason.DRAINING})
 """Reasons that describe an endpoint and not the request."""
@@ -78,12 +76,6 @@ class MutationRetryState:
         self._key = key
         self._may_replace_anchor = not anchor
         self.is_named = not anchor and not is_drawn(request_id)
-
-    def must_ask_for_anchor(self, feature_level: int) -> bool:
-        """Whether the partition must be asked for the anchor. Raises Unsupported if the cluster can't answer that."""
-        if self.is_named and feature_level < ANCHOR_WANTED_LEVEL:
-            raise below_level("a request_id without an anchor", ANCHOR_WANTED_LEVEL)
-        return self.is_named and self.anchor is None
 
     def take_wanted_anchor(self, error: RingholdError) -> bool:
         """Sets the anchor for good if the error is the answer to ANCHOR_WANTED, and returns whether it is."""

@@ -44,9 +44,7 @@ class SplitBatch:
         self._count = len(operations)
         self._parts: list[Sequence[int]] = []  # for each of `calls`, the positions of its operations
         self.calls: list[BatchCall] = []
-        # The first release places keys differently, and a batch with a part that it lacks is refused as a whole.
-        may_split = context.routing.partition_count and not context.routing.is_first_release
-        if may_split and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
+        if context.routing.partition_count and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
             self._split(encoded)
             self._size_bytes = sum(call.size_bytes for call in self.calls)
             if self._size_bytes <= NODE_LIMITS.batch_bytes_max:

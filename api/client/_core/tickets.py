@@ -14,7 +14,6 @@ from typing import cast
 from xxhash import xxh3_64_digest
 
 from ..._internal.wire.commands import REQUEST_ID_BYTES
-from ...errors import Reason
 from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from ..results import Record
 from .calls import (
@@ -36,9 +35,6 @@ RENEW_S = 0.5
 
 END_S_MAX = 0.25
 """How long a node may take to remove a ticket. Otherwise the ticket expires."""
-
-UNSUPPORTED_S = 60.0
-"""How long a node is not asked again after it has turned out to be of a release without turns."""
 
 NUMBER_MAX = 2**64 - 1
 
@@ -124,10 +120,7 @@ class TakeTurnCall:
 
     def handle(self, event: Event, now: float) -> Effect[bool]:
         if isinstance(event, AttemptFailed):
-            if event.error.reason == Reason.UNIMPLEMENTED:
-                self._context.without_turns_until[self._address] = now + UNSUPPORTED_S
-                self._ticket.addresses.discard(self._address)
-            elif event.error.reason in ENDPOINT_FAILURES:
+            if event.error.reason in ENDPOINT_FAILURES:
                 self._context.routing.mark_unreachable(self._address, now)
             return Finish(self._has_waited)
         assert isinstance(event, ResponseReceived)
@@ -212,8 +205,8 @@ class Reservation:
         return SendRequest(address, request, context.config.attempt_timeout_s, context.routing.metadata)
 
     def handle(self, event: Event, _now: float) -> Effect[Record | None]:
-        if not isinstance(event, ResponseReceived) or not event.response.HasField("first_free"):
-            return Finish(None)  # the node has failed, or is of an earlier release
+        if not isinstance(event, ResponseReceived):
+            return Finish(None)
         position = event.response.first_free  # past the end if all are reserved
         is_reserved = position < len(self._records)
         self.may_succeed = is_reserved or len(self._records) == self.candidates < CANDIDATES_MAX
@@ -231,5 +224,4 @@ def ticket_node_of(context: CallContext, key: bytes, now: float) -> str | None:
     routing = context.routing
     partition = routing.partition_of(key)
     address = routing.choose_endpoint(partition, (), now)
-    is_supported = now >= context.without_turns_until.get(address, -inf)
-    return address if is_supported and routing.is_healthy_leader(partition, address) else None
+    return address if routing.is_healthy_leader(partition, address) else None

@@ -8,7 +8,7 @@ from types import MappingProxyType
 from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, number_in
 from ...proto.ringhold.v1 import usage_pb2
-from .calls import AnyReleaseCall, Effect
+from .calls import Effect, ReadCall
 
 NUMBER_MAX = 2**32 - 1
 BYTES_MAX = 2**53 - 1
@@ -66,7 +66,7 @@ class QuotaUsage:
         return self.used_bytes >= self.bytes_max
 
 
-class UsageCall(AnyReleaseCall[Usage]):
+class UsageCall(ReadCall[Usage]):
     """Counts usage. It stays with the node that counts, and restarts its timeout whenever the count advances."""
 
     _counted: Mapping[str, int] = MappingProxyType({})

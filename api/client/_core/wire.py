@@ -40,8 +40,10 @@ from ..._internal.wire.changes import (
     check_replication_factor,
 )
 from ..._internal.wire.status import from_operation_error
+from ..._internal.wire.transactions import too_many_bytes
 from ..._internal.wire.whole_cluster import selects_all_keys, whole_cluster_refusal
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
+from ...limits import Limits
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, StartsWith, Where
 from ..results import (
@@ -295,7 +297,7 @@ def with_filter(request: Filtered, given: Filter | None) -> Filtered:
 
 
 def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.GetByIndexRequest:
-    """The query of a method that takes `MatchOptions`, which needs feature level 2."""
+    """The query of a method that takes `MatchOptions`."""
     if unknown := options.keys() - MatchOptions.__optional_keys__:
         raise TypeError(f"unexpected keyword argument {min(unknown)!r}")
     bounds = options.get("prefix"), options.get("start"), options.get("end")
@@ -318,7 +320,7 @@ class WatchedValue(bytes):
 
 
 def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
-    """Sets the match of a query or a further condition, in a form of earlier releases if it has one."""
+    """Sets the match of a query or a further condition, in its shortest form."""
     fields = wanted if isinstance(wanted, tuple) else (wanted,)
     if not fields:
         raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
@@ -624,3 +626,14 @@ def copy_message(message: AnyMessage) -> AnyMessage:
     copied = type(message)()
     copied.CopyFrom(message)
     return copied
+
+
+def with_transaction_limit(error: RingholdError, request: Message) -> RingholdError:
+    """Names the size limit of transactions, because the transport refuses a very large one before a node can."""
+    if error.reason != Reason.MESSAGE_TOO_LARGE:
+        return error
+    has_writes = isinstance(request, kv_pb2.TransactRequest) or getattr(request, "own_writes", None)
+    size, limit = request.ByteSize(), Limits().batch_bytes_max
+    if not has_writes or size <= limit:  # then the response may have been too large, after a commit
+        return error
+    return too_many_bytes(Reason.MESSAGE_TOO_LARGE, size, limit, is_default=True)

@@ -34,7 +34,7 @@ OUTDATED = (
 )
 INDEXED_OTHERWISE = (
     "the index does not read the record as the model does, as with a default, a former name or a number stored as "
-    f"text. At feature level 3, {REBUILD}"
+    f"text: {REBUILD}"
 )
 WRITTEN_OTHERWISE = (
     "the model does not write the value as it shows it, as with an excluded field or a union. "

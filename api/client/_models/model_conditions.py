@@ -508,9 +508,7 @@ class FieldPattern:
     """A regular expression that a filter applies to a field (P21). Raises ModelMismatch and InvalidRequest.
 
     `operators` has `$regex` with its `$options`, which means what it means to the nodes, or a compiled pattern, which
-    means what Python finds with it. Below feature level 5 the nodes read that as PCRE, so they must also return the
-    strings where the two can differ. A new client doesn't know the level yet, so the filter has a placeholder for those
-    strings, which `remove_dialects` fills in.
+    means what Python finds with it.
     """
 
     def __init__(self, field: FieldDescriptor, operators: Written) -> None:

@@ -10,7 +10,6 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import date
 from functools import partial
 from itertools import starmap
 from typing import Any
@@ -146,7 +145,6 @@ class ModelFilter:
         whole = self._of_filter(checked_filter(given), scope) if lookup is None else _part_of(lookup)
         self._test = whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
-        self._unwidened = whole.as_written
         self.written = whole.sent  # `sent` as decoded JSON
         self.doubts = whole.doubts
         self._counts_exactly = whole.counts_exactly
@@ -298,12 +296,12 @@ class ModelFilter:
         self.doubts = None
 
     def _is_within_limits(self, written: Written) -> bool:
-        """Whether the nodes accept a filter. What the client adds must fit the lower limits before feature level 4."""
+        """Whether the nodes accept a filter."""
         try:
-            is_long = parse_filter(text_of(all_of([written, self._further]))).is_long
+            parse_filter(text_of(all_of([written, self._further])))
         except InvalidRequest:
             return False
-        return not is_long or written == self._unwidened or self._as_written.is_long
+        return True
 
     def holds_for(self, value: Any, record: Record) -> bool:
         """Whether the object of a record that the nodes have selected passes the client's tests."""
@@ -500,12 +498,6 @@ class PlannedSelection:
     @property
     def may_use_index(self) -> bool:
         return bool(self._indexed)
-
-    @property
-    def has_one_entry(self) -> bool:
-        """Whether the filter has one value for each field of the indexes that may serve, so that no match can move."""
-        values = selected_values(self._given)
-        return self._indexed <= {path for path, each in values if not isinstance(each, AnyOf | Mapping | date)}
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""

@@ -6,7 +6,6 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import partial
 
 from ....api._internal.indexes.time_zones import changed_zones
-from ....api._internal.listing import listed
 from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
@@ -14,7 +13,7 @@ from ....api.cli.output import size_text
 from ....api.cli.views.cluster import open_names
 from ....api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
 from ....api.client._core.declared_indexes import outdated_text
-from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
+from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE, advice_by_reason
@@ -46,7 +45,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
             try:
                 if not refuses_all_requests(status):  # the client would retry until its timeout
                     activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
-            except RingholdError as error:  # an earlier release, or an outage
+            except RingholdError as error:
                 why_no_activity = f"descriptors and syncs are unknown: {error_message(error)}"
     except InvalidRequest:
         raise
@@ -158,15 +157,6 @@ def check_access(status: ClusterStatus) -> Iterator[Finding]:
     """Report open nodes. That is no warning, because a mere upgrade must not change the exit code."""
     if names := open_names(status):
         yield Finding("ok", "access", open_nodes_text(names), CLOSING_ADVICE)
-    if unknown := sorted(each.node.name for each in status.nodes if may_be_open(each)):
-        message = f"earlier releases do not report whether clients need a token, so it is unknown for {listed(unknown)}"
-        yield Finding("ok", "access", message, "Check that `ringhold user list` shows a user.")
-
-
-def may_be_open(status: NodeStatus) -> bool:
-    """Whether a node is too old to report if it is open, and other machines may be able to connect to it."""
-    has_tls = status.certificate_expires_in_s is not None
-    return status.reachable and status.is_open is None and (status.insecure or has_tls)
 
 
 def check_clocks(status: ClusterStatus) -> Iterator[Finding]:
@@ -183,7 +173,7 @@ def check_healing(status: ClusterStatus) -> Iterator[Finding]:
     if status.healing.after_s:
         yield Finding("ok", "healing", f"the replicas of a dead node are rebuilt after {status.healing.after_s} s")
     else:
-        advice = "Run `ringhold cluster set heal_after_s=600`, which needs feature level 3."
+        advice = "Run `ringhold cluster set heal_after_s=600`."
         yield Finding("ok", "healing", "it is off: a dead node keeps its replicas until it is removed", advice)
     for wait in status.healing.waits:
         if not wait.is_blocked:  # otherwise it is among the problems of health
@@ -211,14 +201,12 @@ def check_index_rules(client: Client) -> Iterator[Finding]:
     """Report the indexes with outdated rules, as far as the user may see them."""
     try:
         indexes = client.list_indexes()
-    except Unsupported:  # feature level 1 has no declared indexes
-        return
     except RingholdError as error:
         yield Finding("warning", "indexes", f"their rules are unknown: {error_message(error)}", "Try again.")
         return
     for index in indexes:
         if text := outdated_text(index):
-            advice = "Run `ringhold index rebuild NAME`, which needs feature level 3. The index serves meanwhile."
+            advice = "Run `ringhold index rebuild NAME`. The index serves meanwhile."
             if changed_zones((index.filter or "", *index.fields)):  # a plain rebuild keeps the stored transitions
                 advice = "Run `ringhold index rebuild NAME` with its `--field` and `--filter` options, zones by name."
             # The index answers as it always has, so a mere upgrade must not change the exit code.
@@ -228,13 +216,13 @@ def check_index_rules(client: Client) -> Iterator[Finding]:
 def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Finding:
     releases: dict[tuple[str, int], list[str]] = {}
     for each in reachable:
-        releases.setdefault((each.version, each.feature_level_max or 1), []).append(each.node.name)
+        releases.setdefault((each.version, each.feature_level_max), []).append(each.node.name)
     message = "; ".join(
         f"{version} with feature level {level} on {', '.join(names)}" for (version, level), names in releases.items()
     )
     if len(releases) > 1:
         return Finding("warning", "versions", message, "Upgrade the remaining nodes, one by one.")
-    if any(level > (status.feature_level or 1) for _, level in releases):
+    if any(level > status.feature_level for _, level in releases):
         advice = "Run `ringhold cluster upgrade` when you no longer need to roll back."
         return Finding("warning", "versions", f"{message}, but the cluster uses a lower level", advice)
     return Finding("ok", "versions", message)
@@ -258,7 +246,7 @@ def check_node(status: NodeStatus, problems: Mapping[str, str]) -> Iterator[Find
 def check_activity(status: NodeStatus, activity: NodeActivity | None, silence: str) -> Iterator[Finding]:
     """Check the descriptors and the disk of a node that answers. `silence` says why `activity` is None."""
     if activity is None:
-        yield Finding("warning", "activity", silence, "Upgrade the nodes of earlier releases, or try again.")
+        yield Finding("warning", "activity", silence, "Try again.")
         return
     if activity.descriptors_max:
         yield judge_descriptors(activity.descriptors, activity.descriptors_max)
@@ -283,7 +271,7 @@ def check_usage(client: Client, status: ClusterStatus) -> Iterator[Finding]:
         for problem in status.problems:
             if problem.reason == "PARTITION_LARGE" and (named := re.match(r"partition (\d+) ", problem.message)):
                 yield from check_tags(client, int(named[1]))
-    except (Unsupported, AccessDenied):  # an earlier release has neither, and the user need not read any key
+    except AccessDenied:  # the user need not read any key
         return
     except RingholdError as error:
         yield Finding("warning", "usage", f"it is unknown: {error_message(error)}", "Try again.")

@@ -66,7 +66,7 @@ def judge_descriptors(used: int, limit: int) -> Finding:
 def judge_certificate(
     expires_in_s: float | None, authority_expires_in_s: float | None = None, *, is_exposed: bool
 ) -> Finding:
-    """Judge a certificate together with its CA. Only its own expiry sets the level, as in earlier releases."""
+    """Judge a certificate together with its CA. Only its own expiry sets the level."""
     if expires_in_s is None and is_exposed:
         advice = "Create certificates with `ringhold certs`, unless you trust the network."
         return Finding("warning", "certificate", "other machines can connect without TLS", advice)

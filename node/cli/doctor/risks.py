@@ -12,7 +12,6 @@ from ....api._internal.listing import listed
 from ....api._internal.wire.addresses import parse_address
 from ....api.cli.views.cluster import uptime_text
 from ....api.client import ClusterStatus, ClusterTopology, Node, NodeStatus
-from ....ring.feature_levels import BACKUPS_LEVEL
 from ....ring.node import first_process_name
 from .findings import DAY_S, Finding
 
@@ -32,7 +31,7 @@ Domain = TypeVar("Domain", bound=Hashable)
 
 def check_backups(status: ClusterStatus, now: float) -> Iterator[Finding]:
     """Report the last backup and restore points. `now` is the Unix time."""
-    if status.feature_level < BACKUPS_LEVEL or has_problem(status, "NO_SYSTEM_LEADER"):
+    if has_problem(status, "NO_SYSTEM_LEADER"):
         return  # the system group stores them, so they would seem to be missing
     points = status.continuous_backup
     if points is not None and points.is_standby:  # it is its source that needs backups

@@ -2,7 +2,6 @@
 
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from itertools import count, product
 from typing import ClassVar
 
@@ -11,7 +10,7 @@ from model.cluster import client_of, replaced
 from pydantic import BaseModel
 from support.virtual_time import virtual_time
 
-from ringhold import Between, Incomplete, Index, Set, Unsupported
+from ringhold import Between, Incomplete, Index, Set
 
 pytestmark = pytest.mark.long
 
@@ -53,9 +52,8 @@ def between_requests(client, write):
     client._sender.run = run_and_write
 
 
-@pytest.mark.parametrize("needed_level", [4, 99], ids=["walk", "cluster without walks"])
 @virtual_time
-async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_level):
+async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index():
     async with ranked_accounts() as accounts:
         ranks = count(ACCOUNTS)
 
@@ -64,10 +62,9 @@ async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_
             await accounts.set(str(rank % ACCOUNTS), Account(rank))
 
         between_requests(accounts.client, move_first_to_the_end)
-        with replaced("WALKS_LEVEL", needed_level):
-            result = await accounts.aggregate({"coins": {"$sum": "coins"}}, filter={"rank": {"$gte": 0}})
-            assert result.total["coins"] == ACCOUNTS
-            assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
+        result = await accounts.aggregate({"coins": {"$sum": "coins"}}, filter={"rank": {"$gte": 0}})
+        assert result.total["coins"] == ACCOUNTS
+        assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
         assert await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count() == ACCOUNTS
 
 
@@ -114,17 +111,6 @@ async def test_the_counts_of_an_index_have_each_record_once(examined_max):
         assert await accounts.delete_matches(**selection, dry_run=True) == ACCOUNTS
 
 
-@virtual_time
-async def test_without_walks_a_count_of_several_pages_is_refused():
-    async with ranked_accounts() as accounts:
-        with replaced("WALKS_LEVEL", 99):
-            assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
-            with pytest.raises(Unsupported, match="could miss or repeat a record"):
-                await accounts.count_matches("by_rank", Between(0), filter={"coins": 1})
-            with pytest.raises(Unsupported, match="could miss or repeat a record"):
-                await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count()
-
-
 class Task(BaseModel):
     __indexes__: ClassVar = (Index("by_list", "list"),)
 
@@ -160,25 +146,3 @@ async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(sp
             waiting[:] = sequence
             await client.count()
             assert number_in(await call()) == 1 + ("true" in spellings), sequence
-
-
-@virtual_time
-async def test_below_the_level_an_aggregate_is_computed_by_the_client():
-    async with client_of() as client:
-        tasks = client.collection(Task, prefix="t/")
-        aggregate = partial(tasks.aggregate, {}, filter={"done": True}, allow_scan=True)
-        waiting = []
-
-        async def respell():
-            await client.set("t/1", f'{{"list": "a", "done": {waiting.pop() if waiting else "false"}}}')
-
-        between_requests(client, respell)
-        with replaced("VALUES_LEVEL", 99, "ringhold.node."), pytest.raises(Unsupported, match="feature level 99"):
-            await aggregate()  # a leader of 0.3.0 would ignore its `refuse_if`
-        with replaced("VALUES_LEVEL", 99):
-            for sequence in product(("false", '"no"'), repeat=3):
-                waiting[:] = sequence
-                assert (await aggregate()).total.count == 0, sequence
-            waiting.clear()
-            await tasks.set("other", Task(list="a", done=True))
-            assert (await aggregate()).total.count == 1

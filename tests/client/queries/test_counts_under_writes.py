@@ -2,7 +2,6 @@
 
 import json
 from contextlib import ExitStack, asynccontextmanager
-from functools import partial
 from itertools import count
 
 import pytest
@@ -10,14 +9,13 @@ from client.models.test_collections_under_writes import between_requests
 from model.cluster import client_of, replaced
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import Set, Unsupported
+from ringhold import Set
 from ringhold.node.query.leader.kept_views import KEPT_S_MAX, KeptViews
 from ringhold.node.reading.continued_counts import CountByKey
 
 pytestmark = pytest.mark.long
 
 JOBS = 36
-INEXACT = "could miss or repeat a record"
 WAYS = {
     "kept view": {},
     "sorting": {"KEPT_VIEWS_MAX": 0},
@@ -86,19 +84,6 @@ async def test_a_record_that_moves_counts_once(way, pages_by_key):
                 stack.enter_context(replaced(name, value))
             await check_counts(client)
     assert bool(pages_by_key) == (way != "kept view")
-
-
-@virtual_time
-async def test_below_the_level_each_count_of_several_pages_is_refused():
-    async with jobs(nodes=1, page_bytes_max=400) as client:
-        view = client.namespace("job/")
-        named = client.count_matches, client.count_by_value, view.count_matches, view.count_by_value
-        calls = [partial(each, "by_state", "open") for each in (*named, partial(view.delete_matches, dry_run=True))]
-        with replaced("WALKS_LEVEL", 99):
-            assert await client.count_matches("by_state", "done") == await view.count_matches("by_state", "done") == 1
-            for call in (*calls, view.query({"state": "open"}).count):
-                with pytest.raises(Unsupported, match=INEXACT):
-                    await call()
 
 
 @virtual_time

@@ -55,7 +55,7 @@ async def answers(client):
 async def test_shares_give_what_a_gateway_gives(routes, limits):
     async with client_of(nodes=3, **limits) as client:
         await store_users(client)
-        with replaced("QUERY_SHARES_LEVEL", 99):
+        with replaced("LEADERS_MAX", 0):
             await answers(client)  # the first use of a field samples records with a scan, which may use shares
             routes.clear()
             expected = await answers(client)

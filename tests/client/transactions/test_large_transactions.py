@@ -1,10 +1,9 @@
 """A transaction takes 1,000 reads and 250 writes, within one partition and across partitions."""
 
-from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
-from model.cluster import client_of, replaced
+from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import (
@@ -19,7 +18,6 @@ from ringhold import (
     Patch,
     Set,
 )
-from ringhold.api.client._async.sender import sender_of
 
 READS, WRITES = 1_000, 250
 in_one_and_all_partitions = pytest.mark.parametrize(
@@ -88,25 +86,3 @@ async def test_one_more_is_refused_and_writes_nothing():
             with pytest.raises(InvalidRequest, match=f"at most {message}"):
                 await transaction.commit()
         assert not await client.exists("k")
-
-
-@pytest.mark.long
-@virtual_time
-async def test_below_the_feature_level_the_97th_operation_is_an_invalid_request():
-    keys = [f"{{one}}{number}" for number in range(97)]
-
-    async def fill(txn):
-        with suppress(InvalidRequest):
-            for key in keys:
-                txn.set(key, "")
-
-    async with client_of(1) as client:
-        with replaced("LARGE_TRANSACTIONS_LEVEL", 99):
-            for call in (client.get_many(keys, atomic=True), client.transaction(lambda txn: txn.get_many(keys))):
-                with pytest.raises(InvalidRequest, match="ringhold cluster upgrade") as refused:
-                    await call
-                assert (refused.value.reason, refused.value.details["limit"]) == ("TRANSACTION_INVALID", "96")
-            await client.transaction(fill)
-        sender_of(client).core.routing.feature_level = 4  # as in a client that was idle during the upgrade
-        found = await client.transaction(lambda txn: txn.get_many(keys))
-        assert list(map(bool, found)) == [True] * 96 + [False]

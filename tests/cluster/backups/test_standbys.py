@@ -4,15 +4,14 @@ import asyncio
 import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
 from io import BytesIO
 from pathlib import Path
 from threading import Event
 
 import pytest
 from support import standby_pair
-from support.backups import TTL_S, assert_same_records, fill
-from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.backups import TTL_S, assert_same_records
+from support.nodes import metrics_of, wait_until
 from support.releases import RELEASE_0_3
 from support.standby_pair import KEY, Pair, apply_half, moment
 from support.stopped_nodes import change
@@ -361,26 +360,6 @@ def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
 
 
 @pytest.mark.exhaustive
-def test_a_move_between_nodes_of_version_0_3(tmp_path):
-    """With a ticket, a whole backup of the standby, and a slot. What they lack gets a warning."""
-    nodes = [node_processes(tmp_path / name, 1, ["--partitions", "4"])[0] for name in ("old", "new")]
-    for node in nodes:
-        node.release = RELEASE_0_3
-    with running_nodes(nodes), Client(nodes[0].grpc, timeout=60) as old, Client(nodes[1].grpc, timeout=60) as new:
-        fill(old, 60)
-        old.admin.set_quota("a", 1)
-        pair = Pair(tmp_path / "backups", nodes, old, new)
-        pair.copy()
-        assert any("below feature level 4" in each for each in pair.notes)
-        assert any("has no quotas" in each for each in pair.notes)
-        assert backup.create_backup(new, backup.BackupDestination(tmp_path / "other")).records == old.count()
-        assert pair.switch().was_frozen
-        pair.assert_equal()
-        backup.stop_following(old, slot="unnamed")
-        assert old.admin.status().continuous_backup is None
-
-
-@pytest.mark.exhaustive
 def test_version_0_3_promotes_a_standby_of_this_one(pair):
     """It reads the position, and files with quotas."""
     pair.destination = backup.BackupDestination(pair.folder)
@@ -411,30 +390,3 @@ def test_going_back_keeps_the_quotas_that_version_0_3_has_not_moved(pair):
     back.switch()
     assert (present_quotas(old), present_quotas(new)) == ({b"a": 1}, {})
     assert any("keeps its own quotas" in each for each in back.notes)
-
-
-@pytest.mark.exhaustive
-@pytest.mark.parametrize("earlier", [0, 1])
-def test_a_move_between_clusters_of_mixed_versions(earlier, tmp_path):
-    """The quotas arrive, or the promotion warns."""
-    arguments = ["--partitions", "4", "--replication-factor", "3"]
-    olds, news = (node_processes(tmp_path / name, 3, arguments) for name in ("old", "new"))
-    olds[earlier].release = news[earlier].release = RELEASE_0_3
-    with ExitStack() as stack:
-        stack.enter_context(running_nodes([*olds, *news]))
-        clients = [stack.enter_context(Client(each.grpc, timeout=60)) for each in (*olds[:2], *news[:2])]
-        fill(clients[0], 60)
-        clients[0].admin.set_quota("a", 1)
-        for number, (old, new) in enumerate([clients[::2], clients[1::2]]):
-            pair = Pair(tmp_path / "backups", (olds[0], news[0]), old, new)
-            old.set("round", str(number), ttl=TTL_S)
-            pair.copy()
-            assert backup.create_backup(new, backup.BackupDestination(tmp_path / "other")).records == old.count()
-            assert old.admin.status().continuous_backup.last_point_ms
-        old.admin.set_quota("a", 2)
-        promotion = pair.switch()
-        assert (promotion.was_frozen, promotion.problems) == (True, ())
-        pair.assert_equal()
-        assert (present_quotas(new) == {b"a": 2}) != any("quotas may differ" in each for each in pair.notes)
-        backup.stop_following(old, pair.destination)
-        assert old.admin.status().continuous_backup is None

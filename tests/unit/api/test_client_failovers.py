@@ -303,16 +303,6 @@ def test_a_client_tries_a_suspect_node_if_the_others_answer_only_with_errors(kin
     assert succeeds(network, kind)
 
 
-def test_a_new_client_finds_the_node_that_knows_a_method_during_an_upgrade():
-    """It waits for its first probes, but not for long."""
-    for last, ending in [(None, Finish), ("NO_ANSWER", Fail)]:
-        network = new_network(3, dict.fromkeys([SERVICE, "n0:1", "n1:1"], "UNIMPLEMENTED") | {"n2:1": last})
-        effect, took_s = network.run(network.core.activity(cluster_pb2.ActivityRequest(), None))
-        assert isinstance(effect, ending)
-        assert took_s < 1.5
-    assert effect.error.reason == "UNIMPLEMENTED"
-
-
 class CutOffHost:
     """The service's channel leads to n0, which has lost the other nodes."""
 

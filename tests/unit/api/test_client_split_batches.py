@@ -148,9 +148,9 @@ def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> Non
 
 @pytest.mark.parametrize(
     ("reported", "lengths"),
-    [(None, [4]), (Limits(batch_bytes_max=5 * 2**20), [4]), (Limits(batch_bytes_max=4 * 2**20), [2, 2])],
+    [(Limits(batch_bytes_max=5 * 2**20), [4]), (Limits(batch_bytes_max=4 * 2**20), [2, 2])],
 )
-def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limits | None, lengths: list[int]) -> None:
+def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limits, lengths: list[int]) -> None:
     whole = new_core().batch(sets([b"k"] * 4, bytes(2**20)), None, None)
     assert [
         len(each.operations) for each in LongBatch(whole=whole, given_id=None, reported=reported).chunks()

@@ -2,10 +2,8 @@
 
 from typing import Any
 
-import pytest
 from support.client_core import PARTITIONS, batch_results, core_with_topology, error, fail_attempts, only_call
 
-from ringhold import Unsupported
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived
 from ringhold.api.client.operations import Set
@@ -84,9 +82,3 @@ def test_a_repeated_batch_has_the_anchor_of_its_operations() -> None:
     """With the present log time it would be another command."""
     call = only_call(core_with_topology().batch([Set("k", "1"), Set("k", "2", anchor=5)], b"batch id", None))
     assert [each.set.anchor for each in call.start(0.0).request.operations] == [5, 5]
-
-
-def test_an_id_alone_is_not_enough_below_feature_level_4() -> None:
-    """A gateway of version 0.3.0 can't tell the anchor of the first attempt."""
-    with pytest.raises(Unsupported, match="needs feature level 4"):
-        core_with_topology().mutate(Set("k", "v", request_id=b"own")).start(0.0)

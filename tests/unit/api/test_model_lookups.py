@@ -60,7 +60,6 @@ def translation(model, given):
     wanted = selection.filter
     return (
         selection.criteria(),
-        selection.has_one_entry,
         wanted.sent,
         wanted.doubts,
         wanted.is_widened,

@@ -385,15 +385,6 @@ def test_watch_ends_when_no_node_answers(ringhold: RunCommand, cluster: FakeClus
     assert ringhold("status", "--watch", "--timeout", "1.5") == CommandResult(4, b"", "ringhold: not yet\n")
 
 
-def test_a_node_that_does_not_report_moves(ringhold: RunCommand, cluster: FakeCluster) -> None:
-    """With an older node, `status` omits the moves, and `--watch` fails instead of running forever."""
-    cluster.replication_factor = 0
-    assert "settled" not in ringhold("status").out.decode()
-    ended = ringhold("status", "--watch")
-    assert (ended.code, ended.out) == (1, b"")
-    assert "runs an older release" in ended.err
-
-
 def terminal() -> tuple[Console, io.StringIO]:
     written = io.StringIO()
     return Console(file=written, force_terminal=True, width=160, height=50), written

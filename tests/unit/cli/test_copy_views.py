@@ -30,8 +30,8 @@ def test_the_table_only_counts_copies_that_wait_for_their_turn() -> None:
     written = io.StringIO()
     Console(file=written, width=80).print(status_view(STATUS).table())
     lines = [" ".join(line.split()) for line in written.getvalue().splitlines()]
-    assert lines[1] == "copies: 1 stalled, 1 running, 30 waiting, 2.0 MiB/s"
-    assert lines[4:7] == [
+    assert lines[2] == "copies: 1 stalled, 1 running, 30 waiting, 2.0 MiB/s"
+    assert lines[5:8] == [
         "system c a stalled - - -",
         "0 d b running 1.0 MiB of 601.0 MiB 2.0 MiB/s 5 min",
         "the system group to c: <no> [room]",

@@ -183,11 +183,8 @@ def test_a_clock_skew_is_named_and_leaves_the_exit_code() -> None:
     [
         ({"is_open": True, "certificate_expires_in_s": 1.0}, ["anyone who can connect to a "]),
         ({"is_open": False, "insecure": True}, []),
-        ({"insecure": True}, ["unknown for a"]),
-        ({"certificate_expires_in_s": 1.0}, ["unknown for a"]),
-        ({}, []),
     ],
-    ids=["open", "closed", "earlier release", "earlier release with TLS", "earlier release on loopback"],
+    ids=["open", "closed"],
 )
 def test_open_nodes_are_named_and_leave_the_exit_code(reported: dict, messages: list[str]) -> None:
     node = Node("a", "a", "a:1", "a:2", "", "", 1, "NORMAL", "ALIVE")

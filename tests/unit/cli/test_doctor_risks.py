@@ -47,7 +47,6 @@ def standby(lag_s: float) -> ContinuousBackup:
     [
         ({}, "never completed a backup"),
         ({"nodes": (replace(WITH_RECORDS, keys=0),)}, ""),
-        ({"feature_level": 1}, ""),
         ({"problems": (HealthProblem("NO_SYSTEM_LEADER", ""),)}, ""),
         ({"last_backup": backup(2 * DAY_S - 1)}, ""),
         ({"last_backup": backup(-60)}, ""),

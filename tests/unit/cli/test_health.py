@@ -1,33 +1,27 @@
 """`health`, `status` and `cluster get` for a cluster with problems, and the width of their tables."""
 
-import asyncio
 import json
-import socket
 from collections.abc import Iterator
 from dataclasses import replace
 
 import pytest
-from aiohttp import test_utils, web
 from rich.console import Console
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, Fault, fake_cluster
 
 from ringhold.api.cli.commands import cluster as cluster_commands
-from ringhold.api.cli.lag_probes import is_excused, with_probed_lag
 from ringhold.api.cli.options import ClientOptions
 from ringhold.api.cli.views.cluster import ring_view, status_view
 from ringhold.api.client.results import (
     ClusterStatus,
     ClusterTopology,
     CompletedBackup,
-    Move,
     Node,
     NodeStatus,
     Partition,
 )
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
-from ringhold.node.server.http import health_check
 
 DOWN = cluster_pb2.HealthProblem(reason="NODE_DOWN", message="1 node does not answer: node-3 (DEAD)")
 SHORT = cluster_pb2.HealthProblem(reason="UNDER_REPLICATED", message="8 partitions have 2 of 3 replicas")
@@ -282,21 +276,19 @@ def test_ring_of_many_nodes_is_a_list() -> None:
 @pytest.mark.parametrize(
     ("level", "releases", "expected"),
     [
-        (2, [("0.2.0", 2), ("0.2.0", 2)], ["feature level 2; version 0.2.0"]),
-        (1, [("0.2.0", 2), ("0.1.0", 1)], ["feature level 1; versions: 0.1.0 on b; 0.2.0 on a"]),
-        (0, [("0.2.0", 0), ("0.1.0", 0)], ["feature level 1; versions: 0.1.0 on b; 0.2.0 on a"]),
-        (8, [("0.10.0", 8), ("0.9.0", 8)], ["feature level 8; versions: 0.9.0 on b; 0.10.0 on a"]),
-        (1, [("0.2.0", 2), ("", 0)], ["feature level 1; version 0.2.0"]),
+        (8, [("0.11.0", 8), ("0.11.0", 8)], ["feature level 8; version 0.11.0"]),
+        (8, [("0.12.0", 9), ("0.9.0", 8)], ["feature level 8; versions: 0.9.0 on b; 0.12.0 on a"]),
+        (8, [("0.12.0", 9), ("", 0)], ["feature level 8; version 0.12.0"]),
         (
-            1,
-            [("0.2.0", 2), ("0.2.0", 2)],
+            8,
+            [("0.12.0", 9), ("0.12.0", 9)],
             [
-                "feature level 1; version 0.2.0",
-                "all nodes support feature level 2; to enable it: ringhold cluster upgrade",
+                "feature level 8; version 0.12.0",
+                "all nodes support feature level 9; to enable it: ringhold cluster upgrade",
             ],
         ),
     ],
-    ids=["upgraded", "mixed", "asked an old node", "two digits", "one is down", "ready"],
+    ids=["upgraded", "mixed", "one is down", "ready"],
 )
 def test_status_shows_versions_and_the_feature_level(level, releases, expected):
     """The command that raises the level is suggested only if every node has said that it supports a higher one."""
@@ -324,40 +316,3 @@ def test_status_shows_zones_and_lag_if_there_are_any() -> None:
     assert not {"zone", "behind"}.intersection(" ".join(on_terminal(status)).split())
     node = replace(status.nodes[0], node=replace(status.nodes[0].node, zone="west"), entries_behind=731)
     assert {"zone", "west", "behind", "731"} <= set(" ".join(on_terminal(replace(status, nodes=(node,)))).split())
-
-
-@pytest.mark.parametrize(
-    ("level", "is_gate", "reasons"),
-    [(3, True, []), (4, False, []), (4, True, ["LAG_UNKNOWN"]), (5, False, ["LAG_UNKNOWN"])],
-)
-def test_a_node_whose_lag_is_unknown(
-    level: int, is_gate: bool, reasons: list[str], capsys: pytest.CaptureFixture[str]
-) -> None:
-    """An upgraded node has just restarted, so it fails the check. With --wait, so does one on 0.4.0. Others warn."""
-    status = status_of("a")
-    with socket.socket() as refusing:
-        refusing.bind(("127.0.0.1", 0))
-        node = replace(status.nodes[0].node, http_address=f"127.0.0.1:{refusing.getsockname()[1]}")
-        status = replace(status, nodes=(replace(status.nodes[0], node=node, feature_level_max=level),))
-        assert [each.reason for each in with_probed_lag(status, None, is_gate=is_gate).problems] == reasons
-    assert ("can't tell" in capsys.readouterr().err) == (not reasons)
-
-
-def test_a_probe_does_not_count_moves_as_lag() -> None:
-    """Exit code 0 includes running moves."""
-    status = replace(status_of("a", "b"), moves=(Move(0, ("a",), ("b",), "COPYING"),))
-    assert is_excused("1 replica has not caught up", "a", status)
-    assert is_excused("a~2: 5 replicas have not caught up", "a", status)
-    assert not is_excused("2 replicas have not caught up", "a", status)
-    assert not is_excused("1 replica has not caught up", "b", status)
-
-
-@pytest.mark.parametrize(("reason", "health"), [("", "HEALTHY"), ("2 replicas have not caught up", "DEGRADED")])
-async def test_a_node_is_probed_if_the_status_omits_its_lag(reason: str, health: str) -> None:
-    """As in the status from a gateway that runs 0.4.0."""
-    app, status = web.Application(), status_of("a")
-    app.router.add_get("/health/caught-up", health_check("caught up", lambda: reason))
-    async with test_utils.TestServer(app) as server:
-        node = replace(status.nodes[0].node, http_address=f"127.0.0.1:{server.port}")
-        status = replace(status, nodes=(replace(status.nodes[0], node=node),))
-        assert (await asyncio.to_thread(with_probed_lag, status, None)).health == health
