@@ -516,7 +516,7 @@ openapi: installed ## Write api/openapi.json from the routes and models in node/
 	$(CHECKS)/python -m scripts.openapi
 
 .PHONY: surface
-surface: installed ## Record what a release offers to programs, in tests/surface/releases (make surface RELEASE=COMMIT).
+surface: installed ## Record what the last release offers to programs (make surface RELEASE=COMMIT).
 	cd tests && ../$(CHECKS)/python -m surface $(RELEASE)
 
 .PHONY: public-names

@@ -9,8 +9,6 @@ from enum import IntEnum, StrEnum
 from types import MappingProxyType
 from typing import Any, ClassVar
 
-from ._internal import deprecated
-
 DOMAIN = "ringhold"
 KEY_SHOWN_BYTES_MAX = 200
 """The longest key that an error message shows completely."""
@@ -233,7 +231,7 @@ class Reason(StrEnum):
 
 
 class RingholdWarning(UserWarning):
-    """The category of the client's warnings about likely mistakes. Deprecated names use DeprecationWarning."""
+    """The category of the client's warnings about likely mistakes."""
 
 
 class RingholdError(Exception):
@@ -713,6 +711,3 @@ def code_of(error: RingholdError) -> Code:
     if error.reason == Reason.IN_DOUBT and "cut_off" in error.details and "repeatable" in error.details:
         return Code.UNAVAILABLE
     return CODE_BY_REASON.get(error.reason, error.code)
-
-
-deprecated.add_to_errors(__name__)

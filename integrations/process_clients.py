@@ -11,7 +11,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, partial
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import ClassVar, Generic, TypeVar
 
 from ..api.client import AsyncClient, Client, ClusterMismatch
 
@@ -95,7 +95,6 @@ class ConnectedBackend(Generic[AnyClient]):
     """A backend that makes its calls through a `Connection`."""
 
     connection: Connection[AnyClient]
-    _replaced: tuple[Connection[Any] | None, ...] = ()
 
     @property
     def client(self) -> AnyClient:
@@ -104,16 +103,7 @@ class ConnectedBackend(Generic[AnyClient]):
 
     @client.setter
     def client(self, client: AnyClient) -> None:
-        self._replaced = (*self._replaced, getattr(self, "connection", None))
         self.connection = Connection("", lambda _: client)
-
-    @client.deleter
-    def client(self) -> None:
-        """Undoes the last assignment. That is how `mock.patch.object` ends, in tests written for version 0.2.0."""
-        if not self._replaced or self._replaced[-1] is None:
-            raise AttributeError("client")
-        self.connection = self._replaced[-1]
-        self._replaced = self._replaced[:-1]
 
 
 @cache

@@ -152,7 +152,7 @@ TASK_OWNERS = (
 )
 """These create tasks, and wait for all of them."""
 
-LAZY_NAMES = ("__init__.py", "api/_internal/deprecated.py")
+LAZY_NAMES = ("__init__.py",)
 """These have the `__getattr__` of a package, which loads a name when a program first uses it."""
 
 EVERYWHERE = [
@@ -219,8 +219,7 @@ IN_TESTS = [
         ("grpc/test_grpclib.py", "kubernetes/test_scaling.py", "monitoring/test_monitoring.py"),
     ),
     Ban(r"\basyncio\.sleep\((?!0\))", "poll for the condition", ("grpc/test_floods.py",)),
-    # That file checks that the mocks in the tests of released programs still work.
-    Ban(r"\bunittest\b", "a fake from beside the Protocol", unless=("tests/surface/test_deprecated.py",)),
+    Ban(r"\bunittest\b", "a fake from beside the Protocol"),
 ]
 
 
@@ -467,7 +466,6 @@ EXTENDS_ASYNCIO = {
 """The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the others."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
-    "api/_internal/deprecated.py",
     "api/_internal/redirects.py",
     "api/_internal/wire/status.py",
     "api/backup/restore_plans.py",
@@ -543,8 +541,7 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     callers.add("api/client/_core/calls.py")  # it lets the renewals of locks pass the window
     callers.add("api/client/_core/long_batch.py")  # it sends one as a marker
     callers.add("api/client/_core/outside_calls.py")  # it is the one write that causes no conflict
-    old_names = {"api/client/deprecated.py"}  # a new operation has none
-    assert sorted(named - callers - old_names) == sorted(listed)
+    assert sorted(named - callers) == sorted(listed)
     assert len(listed) <= 13
 
 

@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from ...ring.access import AccessRules
 from ...ring.topology import Quota
 from .._internal.indexes.index_definitions import FIRST_RULES
-from .._internal.pickles import loads_earlier_pickles
 from .._internal.restore_positions import POSITION_PREFIX, position_in
 from .._internal.wire.access import operation_of
 from ..client import Client
@@ -87,7 +86,6 @@ HOW_TO_TAKE_BACK = (
 """For a cluster that has made backups before. A restore would replace its records by older ones."""
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupOptions:
     """Options for `create_backup`.

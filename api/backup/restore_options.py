@@ -5,13 +5,11 @@ from datetime import datetime
 from typing import Literal, get_args
 
 from .._internal.arguments import Text, to_bytes
-from .._internal.pickles import loads_earlier_pickles
 from .._internal.restore_positions import POSITION_PREFIX, TtlMode
 from .continuous.moments import time_ms_of
 from .errors import InvalidBackupOptions
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreOptions:
     """Options for `plan_restore`. By default, the entire newest backup is restored into an empty cluster.

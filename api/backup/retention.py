@@ -18,7 +18,6 @@ from typing import TypeAlias
 
 import msgspec
 
-from .._internal.pickles import loads_earlier_pickles
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .continuous.listings import TimelineReader
@@ -44,7 +43,6 @@ class BackupState(StrEnum):
     TOO_NEW = "too-new"
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True)
 class ListedBackup:
     """A backup in a listing. `manifest` is None if it can't be read, and has no counts while it is unfinished.

@@ -8,7 +8,6 @@ from typing import NamedTuple, Self, TypeAlias
 from zoneinfo import ZoneInfo
 
 from .._internal.documents.json_forms import TypeName
-from .._internal.pickles import loads_earlier_pickles
 from .cell_types import ColumnType
 from .errors import InvalidOptions
 from .formats import Format, Quotes, format_of
@@ -46,7 +45,6 @@ class IndexedField(NamedTuple):
         return cls(argument, path, None if kind == TEXT else TypeName(kind))
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True)
 class FileLayout:
     """How to read a file. Without `keys` or `number_rows` it is an export, which is stored as it is.

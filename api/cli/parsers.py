@@ -9,7 +9,6 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from .._internal.durations import duration_of
-from .deprecated import present_command
 from .terminal_encoding import as_shown
 
 PANEL = "Common options"
@@ -104,7 +103,7 @@ class CommandGroup(TyperGroup):
     """Passes the common options to the subcommand, before the subcommand's own options."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        name, command, own = super().resolve_command(ctx, [present_command(ctx.info_name, args[0]), *args[1:]])
+        name, command, own = super().resolve_command(ctx, args)
         if command is not None:
             prepare_help(command, ctx)
         shared = [f"{flags_of(each)[0]}={value}" for each in SHARED_OPTIONS for value in ctx.params.get(each) or ()]

@@ -45,7 +45,6 @@ from ..errors import (
     Unavailable,
     Unsupported,
 )
-from . import deprecated
 from ._async.admin import AsyncAdmin
 from ._async.client import AsyncClient
 from ._async.iterators import AsyncMatches, AsyncResults
@@ -158,7 +157,6 @@ if TYPE_CHECKING:
     from ._models.model_indexes import Index
     from ._models.model_migrations import MigrationProgress
     from ._models.models import ModelMismatch
-    from .deprecated import *  # noqa: F403
 else:
 
     def __getattr__(name: str) -> type:
@@ -347,5 +345,3 @@ __all__ = [
     "decode_index_value",
     "encode_index_value",
 ]
-
-deprecated.add_to_client(__name__)

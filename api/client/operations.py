@@ -1,7 +1,7 @@
 """The operations on records, each with its wire form, and the types of arguments.
 
 An operation names its protobuf request in `_request_type` and writes it in `_fill`, for a call of its own as for a
-batch or a transaction. Applications' pickles name this module, so it keeps its path.
+batch or a transaction.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

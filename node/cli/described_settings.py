@@ -57,8 +57,6 @@ class Given:
     value: object
     source: str
     key: str = ""
-    old_name: str = ""
-    """The deprecated name of the setting, if the source uses it."""
 
     @property
     def origin(self) -> str:

@@ -10,7 +10,6 @@ import typer
 
 from ...api.cli.declarations import option, with_signature
 from ...api.cli.parsers import Command
-from . import deprecated
 
 ConfigFile = Annotated[Path | None, option("--config FILE", "TOML file with settings.")]
 
@@ -50,9 +49,6 @@ def setting_flags() -> list[Any]:
         flags.append(
             inspect.Parameter(setting.name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation)
         )
-    hidden = Annotated[str | None, typer.Option(hidden=True)]
-    for name, present in deprecated.SETTINGS.items():
-        flags += [flag.replace(name=name, annotation=hidden) for flag in flags if flag.name == present]
     app = typer.Typer(add_completion=False)  # a throwaway command, so that typer builds the options
     app.command()(with_signature(lambda: None, setting_flags, flags))
     return typer.main.get_command(app).params

@@ -14,7 +14,6 @@ from ...api._internal.durations import duration_of
 from ...api._internal.host.files import read_plain_utf8
 from ...api.cli.errors import CommandFailed, UsageError
 from ..config import ConfigError, NodeConfig
-from . import deprecated
 from .described_settings import PREFIX, Given, described_settings, time_unit_of
 
 OTHER_VARIABLES = (
@@ -45,13 +44,9 @@ def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, 
     environment = {name.upper(): value for name, value in os.environ.items() if value}
     file = file or (Path(environment["RINGHOLD_CONFIG"]) if "RINGHOLD_CONFIG" in environment else None)
     given = {
-        name: setting
-        for source in (
-            settings_in_file(file) if file else {},
-            settings_in_environment(environment),
-            {name: Given(value, f"--{name.replace('_', '-')}") for name, value in flags.items()},
-        )
-        for name, setting in deprecated.with_present_names(source).items()
+        **(settings_in_file(file) if file else {}),
+        **settings_in_environment(environment),
+        **{name: Given(value, f"--{name.replace('_', '-')}") for name, value in flags.items()},
     }
     api = api_server_in(environment)
     if api and "on_sigterm" in given and given["on_sigterm"].value == "kubernetes":
@@ -71,8 +66,7 @@ def settings_in_file(file: Path) -> dict[str, Given]:
         raise UsageError(f"{file} is not TOML: {error}") from error
     given = {key: Given(value, f"{file}:{lines[key]}", key) for key, value in flattened(document)}
     for key, setting in given.items():
-        if key not in deprecated.SETTINGS:
-            check_is_setting(key, setting.origin, described_settings())
+        check_is_setting(key, setting.origin, described_settings())
     return given
 
 
@@ -114,14 +108,12 @@ def flattened(document: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
 
 def settings_in_environment(environment: Mapping[str, str]) -> dict[str, Given]:
     names = {setting.variable: setting.name for setting in described_settings().values()}
-    old_names = {PREFIX + name.upper(): name for name in deprecated.SETTINGS}
     given = {}
     for variable in sorted(environment):
         if variable in OTHER_VARIABLES or not variable.startswith(PREFIX) or SERVICE_LINK.fullmatch(variable):
             continue
-        if variable not in old_names:
-            check_is_setting(variable, variable, [*names, *OTHER_VARIABLES])
-        given[(names | old_names)[variable]] = Given(environment[variable], variable)
+        check_is_setting(variable, variable, [*names, *OTHER_VARIABLES])
+        given[names[variable]] = Given(environment[variable], variable)
     return given
 
 

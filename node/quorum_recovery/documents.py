@@ -1,7 +1,7 @@
 """The file format of reports and plans: readable JSON with a checksum, because operators copy these files by hand."""
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import ClassVar, Protocol, TypeVar
 
 from pydantic import TypeAdapter
@@ -30,9 +30,9 @@ def fingerprint(content: object) -> str:
     return xxh3_64_hexdigest(json.dumps(content, sort_keys=True, separators=(",", ":")).encode())
 
 
-def encode_document(content: Document, extend: Callable[[object], object] = lambda fields: fields) -> bytes:
-    """The content of a file. `extend` may add keys, which the checksum covers and `decode_document` ignores."""
-    fields = extend(TypeAdapter(type(content)).dump_python(content, mode="json"))
+def encode_document(content: Document) -> bytes:
+    """The content of a file."""
+    fields = TypeAdapter(type(content)).dump_python(content, mode="json")
     document = {"ringhold": content.KIND, "format": FORMAT, "content": fields, "checksum": fingerprint(fields)}
     return json.dumps(document, indent=1).encode() + b"\n"
 

@@ -211,8 +211,10 @@ class Dispatcher:
                 self._access.authorize(method, message, caller)
             if method.check_stock_request is not None and caller.is_stock_client:
                 method.check_stock_request(message)
-            adapts_to_old_clients = method.for_unnamed is not None
-            handler = self._handler_for(method, request, caller) if adapts_to_old_clients else self.handlers[method]
+            handler = self.handlers[method]
+            # REST passes messages instead of bytes, and has no such clients.
+            if method.for_0_11 is not None and isinstance(request, bytes) and caller.is_python_up_to_0_11:
+                handler = partial(method.for_0_11, handler)
             if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header
                 request_id = self._request_ids.adopt(method, message, caller)
                 if request_id and not hasattr(message, "request_id"):
@@ -274,22 +276,6 @@ class Dispatcher:
                 ended = EndedRequest(method, message, caller, deadline, reason, arrived_at, queue_s, took_s, response)
                 self._observer.end(ended)
         return sent
-
-    def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
-        """The handler of a method, with an adapter around it if the caller is a Python client of an earlier release.
-
-        Clients up to 0.3.0 do not name their release, hence `for_unnamed`. REST has no such clients, and passes
-        messages instead of bytes.
-        """
-        assert method.for_unnamed is not None
-        handler: Handler = self.handlers[method]
-        if not isinstance(request, bytes):
-            return handler
-        if method.for_0_4 is not None and caller.release == "0.4.0":
-            return partial(method.for_0_4, handler)
-        if method.for_0_11 is not None and caller.is_python_up_to_0_11:
-            return partial(method.for_0_11, handler)
-        return partial(method.for_unnamed, handler) if caller.is_earlier_client else handler
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]

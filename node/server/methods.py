@@ -3,7 +3,7 @@
 server/dispatcher.py does for each request what its row says. A test compares the table with the .proto files.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Any, Final, Literal
@@ -44,7 +44,7 @@ from ..query.planning.selection_ranges import check_lengths
 from ..rebalance.admin_commands import AdminCommands
 from ..transactions.requests import check_transaction_size
 from ..transactions.turns import check_key_count
-from . import deprecated, earlier_clients, whole_cluster
+from . import earlier_clients, whole_cluster
 from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
@@ -109,12 +109,8 @@ class Method(AccessPolicy):
     """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
     """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
-    for_unnamed: Callable[..., Any] | None = None
-    """Serves a client that names no release, in the terms of 0.3.0. It gets the handler, and then its arguments."""
-    for_0_4: Callable[..., Any] | None = None
-    """Like `for_unnamed`, but for a client of 0.4.0. It requires `for_unnamed`."""
     for_0_11: Callable[..., Any] | None = None
-    """Like `for_unnamed`, but for a Python client of any release up to 0.11.0. It requires `for_unnamed`."""
+    """Serves a Python client up to 0.11.0. It gets the handler, and then its arguments."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     check_stock_request: Callable[[Any], None] | None = None
@@ -127,7 +123,7 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     if user is None:
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
-    if user.allows(Right.ADMIN):  # it includes these permissions, which clients of release 0.1.0 can't read
+    if user.allows(Right.ADMIN):  # it includes these permissions
         grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP, Right.QUOTA)]
     return auth_pb2.WhoAmIResponse(
         user=user.user,
@@ -141,8 +137,6 @@ READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
 
 mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
 identified_mutation = partial(mutation, takes_request_id=True)
-LITERAL_PATCH: Final[Mapping[str, Any]] = dict.fromkeys(("for_unnamed", "for_0_11"), earlier_clients.patch)
-LITERAL_EDITS: Final[Mapping[str, Any]] = dict.fromkeys(("for_unnamed", "for_0_11"), earlier_clients.patch_by_query)
 administration = partial(Method, is_for_operators=True, is_rate_limited=False)
 """A method without a rate limit: clients need the topology, and administrators must be able to undo a limit."""
 
@@ -161,7 +155,7 @@ OPERATIONS: Final = (
     # Patch needs the read permission because its refusals reveal the value. `check_patch` counts its list first.
     identified_mutation(f"{KV}/Patch", kv_pb2.PatchRequest, lambda node: node.gateway.mutate,
                         check=needs_for_key(Right.READ, Right.WRITE), batch_field="patch",
-                        long_list_reason=Reason.PATCH_INVALID, **LITERAL_PATCH),
+                        long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch),
 )
 """The methods on one record, which can also be a part of a batch or a transaction."""
 
@@ -171,13 +165,13 @@ METHODS: Final = {method.name: method for method in (
     *OPERATIONS,
     Method(f"{KV}/Batch", kv_pb2.BatchRequest, lambda node: node.gateway.batch,
            check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, takes_request_id=True, lane="batches",
-           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, **LITERAL_PATCH),
+           check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, for_0_11=earlier_clients.patch),
     identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
                         check=rights.needs_for_transaction(OPERATION_CHECKS),
                         check_without_owners=rights.check_first_key,
                         check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID,
-                        **LITERAL_PATCH),
-    Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: deprecated.resolve(node.gateway.resolve),
+                        for_0_11=earlier_clients.patch),
+    Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: node.gateway.resolve,
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
            lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
@@ -204,7 +198,7 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
-           check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID, for_unnamed=earlier_clients.query),
+           check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
     # The tokens of Aggregate need no cipher: they have only keys with the prefix.
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
@@ -216,12 +210,12 @@ METHODS: Final = {method.name: method for method in (
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
-             long_list_reason=Reason.PATCH_INVALID, **LITERAL_EDITS),
+             long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
     identified_mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
                         check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
                         check_lists=lambda request, _: check_order_length(request.order_by),
-                        long_list_reason=Reason.PATCH_INVALID, **LITERAL_EDITS),
+                        long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
@@ -235,17 +229,17 @@ METHODS: Final = {method.name: method for method in (
                    lambda node: lambda _, deadline: node.status.topology(deadline, node.ip_of, node.gateway.limits),
                    check=anybody, is_diagnostic=True),
     administration(f"{CLUSTER}/Status", cluster_pb2.StatusRequest,
-                   lambda node: deprecated.status(lambda _, deadline: node.status.status(deadline)),
+                   lambda node: lambda _, deadline: node.status.status(deadline),
                    check=needs(Right.CLUSTER_VIEW), is_diagnostic=True),
     administration(f"{CLUSTER}/Activity", cluster_pb2.ActivityRequest, lambda node: node.activity.collect,
                    check=needs(Right.CLUSTER_VIEW), takes_user=True),
     administration(f"{CLUSTER}/Explain", cluster_pb2.ExplainRequest,
                    lambda node: lambda request, deadline: node.explainer.explain(request.key, deadline),
                    check=READS, is_rate_limited=True),
-    administration(f"{CLUSTER}/Change", cluster_pb2.ChangeRequest, lambda node: deprecated.change(node.admin.execute),
+    administration(f"{CLUSTER}/Change", cluster_pb2.ChangeRequest, lambda node: node.admin.execute,
                    kind="change", check=needs(Right.CLUSTER_CHANGE),
                    check_lists=check_cluster_change, long_list_reason=Reason.CHANGE_INVALID),
-    administration(f"{CLUSTER}/Scrub", cluster_pb2.ScrubRequest, lambda node: deprecated.scrub(node.scrubs.scrub),
+    administration(f"{CLUSTER}/Scrub", cluster_pb2.ScrubRequest, lambda node: node.scrubs.scrub,
                    kind="stream", check=needs(Right.CLUSTER_CHANGE)),
 
     administration(f"{AUTH}/WhoAmI", auth_pb2.WhoAmIRequest, lambda _: describe_user, check=anybody, takes_user=True),
@@ -256,20 +250,20 @@ METHODS: Final = {method.name: method for method in (
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
 
     Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
-           kind="change", check=rights.check_index_creation, lane="queries", for_unnamed=earlier_clients.declare,
-           for_0_4=earlier_clients.declare_without_signs, long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+           kind="change", check=rights.check_index_creation, lane="queries",
+           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/ListDefinitions", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
-           check=anybody, takes_user=True, lane="queries", for_unnamed=earlier_clients.list_definitions),
+           check=anybody, takes_user=True, lane="queries"),
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=rights.check_index_drop, lane="queries"),
     Method(f"{INDEXES}/RebuildIndex", indexes_pb2.RebuildIndexRequest, lambda node: node.indexes.rebuild,
-           kind="change", check=rights.check_index_rebuild, lane="queries", for_unnamed=earlier_clients.declare,
-           for_0_4=earlier_clients.declare_without_signs, long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+           kind="change", check=rights.check_index_rebuild, lane="queries",
+           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/CancelRebuild", indexes_pb2.CancelRebuildRequest, lambda node: node.indexes.cancel_rebuild,
            kind="change", check=rights.check_index_rebuild, lane="queries"),
 
     administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
-                   kind="change", check=needs(Right.BACKUP), for_unnamed=earlier_clients.begin_instant),
+                   kind="change", check=needs(Right.BACKUP), check_stock_request=earlier_clients.refuse_backup),
     # ReadInstant has no lane, which would take its pauses for overload. The replicas limit their readers.
     Method(f"{BACKUPS}/ReadInstant", backups_pb2.ReadInstantRequest, lambda node: node.backups.read,
            check=needs(Right.BACKUP)),
@@ -280,7 +274,7 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{BACKUPS}/RecordBackup", backups_pb2.RecordBackupRequest, lambda node: node.backups.record,
                    kind="change", check=needs(Right.BACKUP)),
     administration(f"{BACKUPS}/TakePoint", backups_pb2.TakePointRequest, lambda node: node.backups.take_point,
-                   check=needs(Right.BACKUP), for_unnamed=earlier_clients.take_point),
+                   check=needs(Right.BACKUP), check_stock_request=earlier_clients.refuse_backup),
     Method(f"{BACKUPS}/ReadJournal", backups_pb2.ReadJournalRequest, lambda node: node.backups.read_journal,
            check=needs(Right.BACKUP)),
     administration(f"{BACKUPS}/EndJournal", backups_pb2.EndJournalRequest, lambda node: node.backups.end_journal,
@@ -296,9 +290,9 @@ METHODS: Final = {method.name: method for method in (
     # Restoring chooses versions, which no write permission allows.
     administration(f"{BACKUPS}/PrepareRestore", backups_pb2.PrepareRestoreRequest,
                    lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN),
-                   for_unnamed=earlier_clients.prepare_restore),
+                   check_stock_request=earlier_clients.refuse_backup),
     mutation(f"{BACKUPS}/RestoreRecords", backups_pb2.RestoreRecordsRequest, lambda node: node.backups.restore,
-             check=needs(Right.ADMIN), lane="batches", for_unnamed=earlier_clients.restore_records,
+             check=needs(Right.ADMIN), lane="batches", check_stock_request=earlier_clients.refuse_backup,
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
 
     # CountUsage counts only what the user may read. It has no lane, which would take a long count for overload.

@@ -3,7 +3,6 @@
 import json
 from datetime import timedelta
 
-from ringhold.node.cli import deprecated
 from ringhold.node.cli.described_settings import PREFIX, described_settings, file_schema, time_unit_of
 from ringhold.node.cli.settings import OTHER_VARIABLES
 
@@ -23,7 +22,7 @@ def chart_settings() -> str:
         rules[name] = {**bounds, "allowed": setting.allowed} if bounds else {}
         if unit := time_unit_of(name):
             rules[name]["unit_ms"] = unit // timedelta(milliseconds=1)
-    for name in (*deprecated.SETTINGS, *(each.removeprefix(PREFIX).lower() for each in OTHER_VARIABLES)):
-        rules[name] = {}
+    for variable in OTHER_VARIABLES:
+        rules[variable.removeprefix(PREFIX).lower()] = {}
     lines = ",\n".join(f"  {json.dumps(name)}: {json.dumps(rule)}" for name, rule in sorted(rules.items()))
     return f"{{\n{lines}\n}}\n"

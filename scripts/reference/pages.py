@@ -11,7 +11,6 @@ from .grpc_methods import service_sections
 from .log_events import MEANINGS, log_event_tables
 from .metrics import metrics_table
 from .python_api import python_sections
-from .renames import rename_tables
 from .rest_routes import rest_sections
 from .settings import settings_tables
 
@@ -24,7 +23,6 @@ GENERATORS: Mapping[str, Callable[[], str]] = {
     "cli.md": command_sections,
     "rest.md": rest_sections,
     "grpc.md": service_sections,
-    "deprecated.md": rename_tables,
     "configuration.md": settings_tables,
     "errors.md": errors_table,
     "metrics.md": lambda: metrics_table(product_sources()),

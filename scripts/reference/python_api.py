@@ -20,8 +20,6 @@ from ringhold.api import bulk, client
 
 from . import ROOT, Undescribed
 
-PUBLIC_NAMES = [name for name in client.__all__ if name in dir(ringhold)]
-"""Without the deprecated names, which `__getattr__` provides."""
 CALLED_BY_RINGHOLD = {"with_endpoint", "with_key", "checked", "handle_signal", "required_columns", "storing"}
 """Members without an underscore that only other modules of the client and of `bulk` use."""
 CREATED_BY_APPLICATIONS = ("Client", "ImportStop", "LocalCluster")
@@ -127,7 +125,7 @@ def members_of(kind: type) -> tuple[dict[str, str], dict[str, str]]:
     """The list items of the attributes and the sections of the methods, by name, with those of internal bases."""
     attributes, methods = {}, {}
     for base in reversed(kind.__mro__):
-        if not base.__module__.startswith("ringhold.") or (base is not kind and base.__name__ in PUBLIC_NAMES):
+        if not base.__module__.startswith("ringhold.") or (base is not kind and base.__name__ in client.__all__):
             continue
         body = definition_of(base).body
         for statement, following in zip_longest(body, body[1:]):
@@ -172,7 +170,7 @@ def class_text(kind: type) -> str:
     name = kind.__name__
     attributes, methods = members_of(kind)
     text = constructor_of(kind) + prose(ast.get_docstring(definition_of(kind)))
-    if issubclass(kind, Exception) or kind.__base__.__name__ in PUBLIC_NAMES:
+    if issubclass(kind, Exception) or kind.__base__.__name__ in client.__all__:
         text += f"\nSubclass of {' and '.join(f'`{base.__name__}`' for base in kind.__bases__)}.\n"
     if attributes:
         text += "\n" + "".join(attributes.values())
@@ -215,9 +213,9 @@ def section(title: str, module: ModuleType, names: Iterable[str]) -> str:
 def python_sections() -> str:
     """All public names of `ringhold`, `ringhold.api.bulk` and `ringhold.testing`."""
     clients = ["Client", "Admin"]
-    twins = [name for name in PUBLIC_NAMES if name.startswith("Async")]
-    errors = [name for name in PUBLIC_NAMES if getattr(ringhold, name).__module__ == "ringhold.api.errors"]
-    others = [name for name in PUBLIC_NAMES if name not in {*clients, *twins, *errors}]
+    twins = [name for name in client.__all__ if name.startswith("Async")]
+    errors = [name for name in client.__all__ if getattr(ringhold, name).__module__ == "ringhold.api.errors"]
+    others = [name for name in client.__all__ if name not in {*clients, *twins, *errors}]
     return (
         section("Client and Admin", ringhold, clients)
         + section("Other classes and functions", ringhold, others)

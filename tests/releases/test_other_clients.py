@@ -90,7 +90,7 @@ def failures_of_this_client(node):
 
 
 def recorded_outputs(release):
-    return facts.of_kinds(facts.parse((facts.RELEASES / f"{release.commit}.txt").read_text()), "json", "plain")
+    return facts.of_kinds(facts.parse(facts.RECORDING.read_text()), "json", "plain")
 
 
 @each_release

@@ -1,4 +1,4 @@
-"""Records the public surface of a release in releases/COMMIT.txt: `python -m surface COMMIT`.
+"""Records the public surface of a release in last_release.txt: `python -m surface COMMIT`.
 
 The release describes itself: the modules of this package run in a process that imports it as `ringhold`.
 """
@@ -12,9 +12,9 @@ from support.nodes import node_processes, running_nodes
 from support.releases import Release
 
 from .contracts import openapi_surface, proto_lines
-from .facts import RELEASES, parse, text_of
+from .facts import RECORDING, parse, text_of
 
-HEADER = "# What release {0} offers to programs. Written by `make surface RELEASE={0}`; see ../facts.py.\n"
+HEADER = "# What release {0} offers to programs. Written by `make surface RELEASE={0}`; see facts.py.\n"
 PROGRAM = """
 import sys
 sys.path.append({tests!r})
@@ -25,7 +25,7 @@ print(facts.text_of({surface}), end="")
 
 def described_by(release, surface):
     """The value of an expression that returns a surface."""
-    done = release.python("-c", PROGRAM.format(tests=str(RELEASES.parents[1]), surface=surface))
+    done = release.python("-c", PROGRAM.format(tests=str(RECORDING.parents[1]), surface=surface))
     if done.returncode:
         sys.exit(done.stderr)
     return parse(done.stdout)
@@ -33,7 +33,7 @@ def described_by(release, surface):
 
 def record(release):
     package = release.unpack() / "ringhold"
-    static = "python_api.python_surface({}) | commands.command_surface({}) | commands.declared_settings()"
+    static = "python_api.python_surface() | commands.command_surface() | commands.declared_settings()"
     surface = described_by(release, f"{static} | tuples.tuple_surface()")
     with tempfile.TemporaryDirectory() as folder:
         (node,) = node_processes(Path(folder), 1, ["--partitions", "2"])
@@ -43,10 +43,9 @@ def record(release):
             surface |= described_by(release, running)
             node.terminate()
         surface |= described_by(release, f"outputs.stopped_surface({str(node.data_dir)!r})")
-    if (document := package / "api" / "openapi.json").exists():
-        surface |= openapi_surface(json.loads(document.read_text()))
+    surface |= openapi_surface(json.loads((package / "api" / "openapi.json").read_text()))
     text = HEADER.format(release.commit) + text_of(surface) + proto_lines(package)
-    (RELEASES / f"{release.commit}.txt").write_text(text)
+    RECORDING.write_text(text)
 
 
 if __name__ == "__main__":

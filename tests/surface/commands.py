@@ -7,37 +7,24 @@ from pathlib import Path
 
 import typer.main
 
+from ringhold.api.cli.errors import CommandFailed, ExitCode
 from ringhold.api.limits import Limits
+from ringhold.node.cli.root import PROGRAM
+from ringhold.node.cli.settings import given_settings, settings_in_environment
 from ringhold.node.config import NodeConfig
-
-try:
-    from ringhold.api.cli.errors import ExitCode
-    from ringhold.node.cli.root import PROGRAM
-
-    app = PROGRAM.app
-except ModuleNotFoundError:
-    try:  # 0.1.0
-        from ringhold.node.cli.errors import ExitCode
-        from ringhold.node.cli.root import app
-    except ModuleNotFoundError:  # 0.1.0 with storage format 1
-        from ringhold.node.cli.commands import app
-        from ringhold.node.cli.failure import ExitCode
 
 KINDS = ("command", "exit")
 
 
-def command_surface(release):
-    """Aliases are in no list of commands, so each subcommand that `release` has is tried."""
+def command_surface():
     surface = {"exit codes": {f"{code.name}={code.value}" for code in ExitCode}}
-    waiting = [(["ringhold"], typer.main.get_command(app))]
+    waiting = [(["ringhold"], typer.main.get_command(PROGRAM.app))]
     while waiting:
         path, command = waiting.pop()
         subject, context = f"command {' '.join(path)}", typer.Context(command, info_name=path[-1])
         surface[subject] = parameter_words(command.get_params(context))
-        known = {each.split()[-1] for each in release if each.rpartition(" ")[0] == subject}
-        context.resilient_parsing = True  # an unknown command is None
-        names = {*command.commands, *known} if hasattr(command, "commands") else ()
-        waiting += [([*path, name], found) for name in names if (found := command.resolve_command(context, [name])[1])]
+        names = command.list_commands(context) if hasattr(command, "commands") else ()
+        waiting += [([*path, name], command.resolve_command(context, [name])[1]) for name in names]
     return surface
 
 
@@ -61,12 +48,8 @@ def parameter_words(parameters):
 
 def declared_settings():
     """The settings that a release lists."""
-    if dataclasses.is_dataclass(NodeConfig):
-        names = [field.name for field in dataclasses.fields(NodeConfig)]
-    else:
-        names = list(NodeConfig.model_fields)
     config = NodeConfig(data_dir=Path("data"))
-    defaults = {name: getattr(config, name) for name in names if name != "limits"}
+    defaults = {name: getattr(config, name) for name in NodeConfig.model_fields if name != "limits"}
     defaults |= {f"limits.{name}": value for name, value in dataclasses.asdict(Limits()).items()}
     return {f"setting {name}": {"file", "variable", default_word(name, value)} for name, value in defaults.items()}
 
@@ -77,9 +60,6 @@ def default_word(name, value):
 
 def accepted_settings(release):
     """Which settings of `release` this version reads from the file and from a variable, with their defaults."""
-    from ringhold.api.cli.errors import CommandFailed
-    from ringhold.node.cli.settings import given_settings, settings_in_environment
-
     declared, surface = declared_settings(), {}
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder, "settings.toml")
@@ -87,9 +67,9 @@ def accepted_settings(release):
             name = subject.split()[1]
             file.write_text(f"{name} = 1")
             try:
-                present = next(key for key, given in given_settings({}, file).items() if given.key == name)
+                given_settings({}, file)
                 settings_in_environment({f"RINGHOLD_{name.replace('.', '__').upper()}": "1"})
             except CommandFailed:
                 continue
-            surface[subject] = declared[f"setting {present}"]
+            surface[subject] = declared[subject]
     return surface

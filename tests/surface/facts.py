@@ -6,7 +6,7 @@ word is something that the version offers. A word with `!` is something that it 
 
 from pathlib import Path
 
-RELEASES = Path(__file__).with_name("releases")
+RECORDING = Path(__file__).with_name("last_release.txt")
 DEMAND = "!"
 PROTO = "proto "
 """A line with this beginning has a statement of a .proto file instead of words."""

@@ -52,7 +52,6 @@ COMMANDS = (
     "plan --add 2",
     "scrub",
     "node uncordon node-1",
-    "node keep node-1",
     "node recommission node-1",
     "cluster set rf=3",
     "cluster get",
@@ -67,14 +66,14 @@ COMMANDS = (
 )
 """They run in this order against a single node. A release that lacks one ends it with the exit code of wrong usage."""
 
-STABLE_VALUES = {"fate", "outcome", "state", "liveness", "kind", "existed", "exists", "value", "index_value", "stale"}
+STABLE_VALUES = {"outcome", "state", "liveness", "kind", "existed", "exists", "value", "index_value", "stale"}
 """Keys whose values are the same in every run."""
 
 
 def output_surface(endpoint, folder):
     """The exit code, the keys of JSON output and the columns of plain output of each command."""
     with Client(endpoint) as client:
-        admin = getattr(client, "admin", client)  # this also runs with the libraries of the releases
+        admin = client.admin
         anchor = max(1, admin.topology().partitions[admin.explain("r").partition].log_time_ms)
         token = first_token(client)
         client.set("r", "v", request_id=b"\x01", anchor=anchor)
@@ -104,9 +103,7 @@ def column_words(output):
 
 
 def first_token(client):
-    """The token of a watch that begins now. A placeholder in a release without watches."""
-    if not hasattr(client, "watch"):
-        return "-"
+    """The token of a watch that begins now."""
     with client.watch("r", with_previous=True) as watch:
         return urlsafe_b64encode(watch.token).decode().rstrip("=")  # the module for this differs between releases
 

@@ -28,11 +28,11 @@ def argument_names(function):
 
 def member_names(name, kind):
     words = {word.partition("=")[0] for word in class_surface(name, kind)[f"class {name}"]}
-    return {word for word in words if not word.startswith(("_", "is:"))} - getattr(kind, "_old_members", set())
+    return {word for word in words if not word.startswith(("_", "is:"))}
 
 
 def present_names():
-    """Without deprecated names, and without the members of a class for asyncio, from which its twin is generated."""
+    """Without the members of a class for asyncio, from which its twin is generated."""
     surface = {name: set() for name in dir(ringhold) if not name.startswith("_")}
     for name in list(surface):
         public = getattr(ringhold, name)

@@ -3,10 +3,8 @@
 import dataclasses
 import inspect
 import re
-import warnings
 from enum import Enum
 from importlib import import_module
-from pathlib import Path
 
 import ringhold
 import ringhold.api.client
@@ -32,32 +30,25 @@ LIBRARIES = {
 
 
 def libraries():
-    """Those that the imported version has, with their names."""
     for name, names in LIBRARIES.items():
-        path = Path(ringhold.__file__).parent.joinpath(*name.split("."))
-        if path.is_dir() or path.with_suffix(".py").exists():
-            module = import_module(f"ringhold.{name}")
-            yield module, names or module.__all__
+        module = import_module(f"ringhold.{name}")
+        yield module, names or module.__all__
 
 
-def python_surface(release):
-    """Aliases are in no list of names, so each name that `release` has is tried."""
+def python_surface():
     surface = {}
-    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        core = [(module, public_names(module)) for module in (ringhold, ringhold.api.client, errors, limits)]
-        for module, offered in (*core, *libraries()):
-            subject = f"module {module.__name__}"
-            names = {*offered, *release.get(subject, ())}
-            surface[subject] = {name for name in names if hasattr(module, name)}
-            for name in surface[subject]:
-                member = getattr(module, name)
-                if inspect.isclass(member):
-                    surface |= class_surface(name, member)
-                elif inspect.isfunction(member):
-                    surface[f"call {name}"] = parameter_words(member, skipped=0)
-        for reason in getattr(errors, "CLASS_BY_REASON", None) or errors.REASONS:
-            error = errors.error_for(reason, "")
-            surface[f"reason {reason}"] = {errors.code_of(error).name, *base_names(type(error))}
+    core = [(module, public_names(module)) for module in (ringhold, ringhold.api.client, errors, limits)]
+    for module, offered in (*core, *libraries()):
+        names = surface[f"module {module.__name__}"] = {name for name in offered if hasattr(module, name)}
+        for name in names:
+            member = getattr(module, name)
+            if inspect.isclass(member):
+                surface |= class_surface(name, member)
+            elif inspect.isfunction(member):
+                surface[f"call {name}"] = parameter_words(member, skipped=0)
+    for reason in errors.CLASS_BY_REASON:
+        error = errors.error_for(reason, "")
+        surface[f"reason {reason}"] = {errors.code_of(error).name, *base_names(type(error))}
     return surface
 
 
@@ -80,7 +71,7 @@ def class_surface(name, kind):
     surface = {
         f"call {name}.{member}": parameter_words(method, skipped=1)
         for member in members
-        if inspect.isfunction(method := method_of(kind, member))
+        if inspect.isfunction(method := inspect.getattr_static(kind, member))
     }
     members |= {f"__{each}__" for each in PROTOCOLS if hasattr(kind, f"__{each}__")}
     if dataclasses.is_dataclass(kind):
@@ -101,18 +92,9 @@ def is_written(function):
     return inspect.isfunction(function) and not inspect.unwrap(function).__code__.co_filename.startswith("<")
 
 
-def method_of(kind, member):
-    """The function behind a name. The alias of a method is a property that reads the present name."""
-    found = inspect.getattr_static(kind, member)
-    if isinstance(found, property) and (present := inspect.getclosurevars(found.fget).nonlocals.get("new")):
-        return inspect.getattr_static(kind, present, None)
-    return found
-
-
 def parameter_words(function, skipped):
     """`2:value` can be given second or by name, `limit=None` has a default, `!2` and `!limit` are required."""
     words = {"async"} if inspect.iscoroutinefunction(function) else set()
-    old_keywords = getattr(function, "old_keywords", {})
     for position, parameter in enumerate([*inspect.signature(function).parameters.values()][skipped:], 1):
         if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
             words.add("*" if parameter.kind is parameter.VAR_POSITIONAL else "**")
@@ -120,9 +102,9 @@ def parameter_words(function, skipped):
         is_positional = parameter.kind is not parameter.KEYWORD_ONLY
         if parameter.default is parameter.empty:
             words.add(f"!{position if is_positional else parameter.name}")
-        for name in (parameter.name, *(old for old, new in old_keywords.items() if new == parameter.name)):
-            words.add(f"{position}:{name}" if is_positional else name)
-            if parameter.default is not parameter.empty:
-                default = repr(parameter.default).replace(" ", "")
-                words.add(f"{name}={'<object>' if 'at0x' in default else default}")
+        name = parameter.name
+        words.add(f"{position}:{name}" if is_positional else name)
+        if parameter.default is not parameter.empty:
+            default = repr(parameter.default).replace(" ", "")
+            words.add(f"{name}={'<object>' if 'at0x' in default else default}")
     return {word for word in words if not any(other.startswith(f"{word}=") for other in words)}

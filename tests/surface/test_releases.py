@@ -1,4 +1,4 @@
-"""What the last release offered to programs is still there, apart from announced_breaks.txt. See releases/."""
+"""What the last release offered to programs is still there, apart from announced_breaks.txt. See facts.py."""
 
 import json
 import re
@@ -6,13 +6,11 @@ from pathlib import Path
 
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_11
 from surface import commands, contracts, facts, outputs, python_api, tuples
 
 import ringhold
 from ringhold.api import errors
 from ringhold.api.backup import RestoreCounts
-from ringhold.api.cli import deprecated as cli_aliases
 from ringhold.api.cli.errors import ExitCode
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
@@ -26,11 +24,10 @@ from ringhold.api.proto.ringhold.v1 import (
     turns_pb2,
     usage_pb2,
 )
-from ringhold.node.cli import deprecated as setting_aliases
 
 PACKAGE = Path(ringhold.__file__).parent
-TEXTS = {file.stem: file.read_text() for file in sorted(facts.RELEASES.glob("*.txt"))}
-RELEASES = {commit: facts.parse(text) for commit, text in TEXTS.items()}
+TEXT = facts.RECORDING.read_text()
+RELEASE = facts.parse(TEXT)
 STUBS = {
     module.__name__.rpartition(".")[2].removesuffix("_pb2"): module
     for module in (
@@ -47,35 +44,34 @@ STUBS = {
     )
 }
 
-LAST = RELEASE_0_11.commit
 ANNOUNCED = [
     line for line in Path(__file__).with_name("announced_breaks.txt").read_text().splitlines() if line[:1] != "#"
 ]
 
 
-def breaks(commit, kinds, present):
-    found = facts.breaks(facts.of_kinds(RELEASES[commit], *kinds), present)
+def breaks(kinds, present):
+    found = facts.breaks(facts.of_kinds(RELEASE, *kinds), present)
     return {each for each in found if not any(re.fullmatch(pattern, each) for pattern in ANNOUNCED)}
 
 
-def python_breaks(commit):
-    return breaks(commit, python_api.KINDS, python_api.python_surface(RELEASES[commit]))
+def python_breaks():
+    return breaks(python_api.KINDS, python_api.python_surface())
 
 
-def command_breaks(commit):
-    return breaks(commit, commands.KINDS, commands.command_surface(RELEASES[commit]))
+def command_breaks():
+    return breaks(commands.KINDS, commands.command_surface())
 
 
-def setting_breaks(commit):
-    return breaks(commit, ["setting"], commands.accepted_settings(facts.of_kinds(RELEASES[commit], "setting")))
+def setting_breaks():
+    return breaks(["setting"], commands.accepted_settings(facts.of_kinds(RELEASE, "setting")))
 
 
-def openapi_breaks(commit, document):
-    return breaks(commit, ["route", "schema"], contracts.openapi_surface(document))
+def openapi_breaks(document):
+    return breaks(["route", "schema"], contracts.openapi_surface(document))
 
 
-def wire_breaks(commit, present_lines, folder):
-    release = contracts.write_protos(TEXTS[commit], folder / "release")
+def wire_breaks(present_lines, folder):
+    release = contracts.write_protos(TEXT, folder / "release")
     return contracts.wire_breaks(release, contracts.write_protos(present_lines, folder / "present"))
 
 
@@ -95,63 +91,65 @@ def served(tmp_path_factory):
 
 def test_python_names_and_arguments():
     """Modules, classes, attributes, parameters with positions and defaults, and the classes that catch each error."""
-    assert python_breaks(LAST) == set()
+    assert python_breaks() == set()
 
 
 def test_tuples():
     """A named tuple keeps exactly its items, because programs unpack it."""
-    assert breaks(LAST, ["tuple"], tuples.tuple_surface()) == set()
+    assert breaks(["tuple"], tuples.tuple_surface()) == set()
 
 
 def test_commands_and_exit_codes():
     """Commands keep their arguments, options, defaults and variables, and demand no new ones."""
-    assert command_breaks(LAST) == set()
+    assert command_breaks() == set()
 
 
 def test_settings():
     """Each setting is read from the file and from a variable, and keeps its default."""
-    assert setting_breaks(LAST) == set()
+    assert setting_breaks() == set()
 
 
 def test_openapi():
     """Routes keep their parameters and statuses, and schemas their properties."""
-    assert openapi_breaks(LAST, openapi_document()) == set()
+    assert openapi_breaks(openapi_document()) == set()
 
 
 def test_the_wire(tmp_path):
     """Stubs that were compiled for the release can call today's nodes."""
-    assert wire_breaks(LAST, contracts.proto_lines(PACKAGE), tmp_path) == []
+    assert wire_breaks(contracts.proto_lines(PACKAGE), tmp_path) == []
 
 
 def test_names_in_stubs(tmp_path):
     """Programs that name messages and fields still find them."""
-    assert contracts.lost_stub_names(contracts.write_protos(TEXTS[LAST], tmp_path), STUBS) == set()
+    assert contracts.lost_stub_names(contracts.write_protos(TEXT, tmp_path), STUBS) == set()
 
 
 @pytest.mark.long
 def test_output_and_metrics(served):
     """Commands keep their exit codes, JSON keys and plain columns. Metrics keep their names, types and labels."""
-    assert breaks(LAST, outputs.KINDS, served) == set()
+    assert breaks(outputs.KINDS, served) == set()
 
 
 def test_every_kind_of_subject_is_checked():
-    """No line of a release's file is ignored."""
+    """No line of the recording is ignored."""
     checked = {*python_api.KINDS, *commands.KINDS, *outputs.KINDS, "setting", "route", "schema", "tuple"}
-    assert {subject.split()[0] for release in RELEASES.values() for subject in release} == checked
+    assert {subject.split()[0] for subject in RELEASE} == checked
 
 
 def test_a_lost_python_name_is_found(monkeypatch):
-    """An alias, an attribute, a parameter, a default and the class of an error; and a new required parameter."""
-    monkeypatch.setattr(ringhold.Client, "status", lambda self, node, *, timeout=5: None)
-    monkeypatch.delattr(ringhold.NodeStatus, "reluctant_for")
+    """A method, an attribute, a parameter, a default and the class of an error; and a new required parameter."""
+    monkeypatch.setattr(ringhold.Admin, "status", lambda self, node, *, timeout=5: None)
+    monkeypatch.delattr(ringhold.Client, "touch")
+    monkeypatch.delattr(ringhold.InDoubt, "with_key")
     monkeypatch.setattr(errors, "code_of", lambda failure: failure.code)
     monkeypatch.delattr(errors, "in_doubt")
     monkeypatch.setitem(errors.CLASS_BY_REASON, "TIMED_OUT", errors.InDoubt)
-    assert python_breaks("21e0793") >= {
-        "call Client.status: timeout_s=None",
-        "call Client.status: !1",
+    assert python_breaks() >= {
+        "call Admin.status: timeout=None",
+        "call Admin.status: !1",
+        "class Client: touch",
         "call code_of: 1:error",
-        "class NodeStatus: reluctant_for",
+        "class InDoubt: with_key",
         "module ringhold.api.errors: in_doubt",
         "reason TIMED_OUT: Unavailable",
     }
@@ -162,7 +160,7 @@ def test_a_lost_name_of_a_library_is_found(monkeypatch):
     monkeypatch.delattr("ringhold.api.backup.create_backup")
     monkeypatch.setattr("ringhold.testing.LocalCluster.__init__", lambda self: None)
     monkeypatch.delattr("ringhold.integrations.langgraph.RingholdSaver")
-    found = python_breaks("28b76f57")
+    found = python_breaks()
     assert found >= {
         "module ringhold.api.backup: create_backup",
         "module ringhold.integrations.langgraph: RingholdSaver",
@@ -172,28 +170,27 @@ def test_a_lost_name_of_a_library_is_found(monkeypatch):
 
 def test_a_longer_tuple_is_found(monkeypatch):
     monkeypatch.setattr(RestoreCounts, "_fields", (*RestoreCounts._fields, "vanished"))
-    (found,) = breaks("305be814", ["tuple"], tuples.tuple_surface())
+    (found,) = breaks(["tuple"], tuples.tuple_surface())
     assert found.startswith("tuple RestoreCounts:")
 
 
 def test_a_lost_command_setting_or_exit_code_is_found(monkeypatch):
-    """The aliases are taken away, and an exit code gets another number."""
-    monkeypatch.setattr(cli_aliases, "COMMANDS", {})
-    monkeypatch.setattr(setting_aliases, "SETTINGS", {})
+    monkeypatch.setitem(RELEASE, "command ringhold node keep", set())
+    monkeypatch.setitem(RELEASE, "setting expect", set())
     monkeypatch.setattr(ExitCode.NOT_FOUND, "_value_", 7)
-    assert command_breaks("21e0793") >= {"command ringhold node keep", "exit codes: NOT_FOUND=3"}
-    assert setting_breaks("21e0793") >= {"setting expect"}
+    assert command_breaks() >= {"command ringhold node keep", "exit codes: NOT_FOUND=3"}
+    assert setting_breaks() >= {"setting expect"}
 
 
 def test_a_lost_route_or_property_is_found():
     """And a property that a request newly requires."""
     document = openapi_document()
     del document["paths"]["/v1/batch"]
-    del document["components"]["schemas"]["Resolution"]["properties"]["fate"]
+    del document["components"]["schemas"]["Resolution"]["properties"]["outcome"]
     document["components"]["schemas"]["Transaction"]["required"] = ["then"]
-    assert openapi_breaks("8549a2d", document) >= {
+    assert openapi_breaks(document) >= {
         "route POST /v1/batch",
-        "schema Resolution: fate=applied",
+        "schema Resolution: outcome=applied",
         "schema Transaction: !then",
     }
 
@@ -205,25 +202,27 @@ def test_a_break_of_the_wire_is_found(tmp_path):
         .replace("bool dry_run = 2;", "bool dry_run = 9;")
         .replace("rpc Explain(", "rpc Why(")
     )
-    found = "\n".join(wire_breaks(LAST, lines, tmp_path))
+    found = "\n".join(wire_breaks(lines, tmp_path))
     assert 'field "2" with name "dry_run" on message "ChangeRequest" was deleted' in found
     assert 'RPC "Explain" on service "Cluster" was deleted' in found
-    release = contracts.write_protos(TEXTS[LAST].replace("reluctant_for", "unwilling"), tmp_path / "other")
+    release = contracts.write_protos(TEXT.replace("leadership_blockers", "unwilling"), tmp_path / "other")
     assert contracts.lost_stub_names(release, STUBS) == {"NodeStatus.unwilling"}
 
 
 @pytest.mark.long
 def test_a_lost_key_column_or_metric_is_found(served):
     """Each of them is in the release's file, so its loss is reported."""
-    present = {subject: set(words) for subject, words in served.items() if subject != "metric ringhold_leaderless"}
-    present["json status"].remove(".nodes[].reluctant_for")
+    present = {
+        subject: set(words) for subject, words in served.items() if subject != "metric ringhold_replicas_leaderless"
+    }
+    present["json status"].remove(".nodes[].leadership_blockers")
     present["json get absent"] = {"exit=1"}
     present["plain ring"].remove("3")
-    present["metric ringhold_frames_sent"].remove("of=requests")
-    assert breaks("21e0793", outputs.KINDS, present) == {
-        "json status: .nodes[].reluctant_for",
+    present["metric ringhold_peer_frames_sent"].remove("stream=requests")
+    assert breaks(outputs.KINDS, present) == {
+        "json status: .nodes[].leadership_blockers",
         "json get absent: exit=3",
         "plain ring: 3",
-        "metric ringhold_leaderless",
-        "metric ringhold_frames_sent: of=requests",
+        "metric ringhold_replicas_leaderless",
+        "metric ringhold_peer_frames_sent: stream=requests",
     }

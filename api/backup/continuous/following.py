@@ -17,7 +17,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ..._internal.pickles import loads_earlier_pickles
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
@@ -75,7 +74,6 @@ class Stopped(Exception):
     """`stop` was set during the pause after a gap. It never reaches a caller."""
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowOptions:
     """Options for `follow_cluster`.

@@ -17,7 +17,6 @@ from itertools import groupby, pairwise
 from operator import attrgetter
 from typing import NamedTuple
 
-from ..._internal.pickles import loads_earlier_pickles
 from ..destination import BackupDestination
 from ..origins import readable_manifest
 from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, describe_backup, list_backups
@@ -40,7 +39,6 @@ class PointRun(NamedTuple):
     follows_gap: bool
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedSeries:
     """A directory of restore points from `first_ms` to `last_ms`. `head` is None if its header is unreadable.

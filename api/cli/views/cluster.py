@@ -3,14 +3,12 @@
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
-from functools import partial
 from operator import attrgetter
 from time import gmtime, strftime, time
 from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
 from ..._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
-from .. import deprecated
 from ..errors import runnable
 from ..index_values import index_value_text
 from ..output import (
@@ -67,13 +65,12 @@ STYLES = {
 def status_view(status: "ClusterStatus", wide: bool = False) -> OutputView:
     """The status of the cluster. `wide` adds columns to the table and does not affect the other formats."""
     nodes = sorted_by_name(status).nodes
-    figures = partial(deprecated.with_old_keys, list(map(asdict, nodes)), deprecated.NODE_STATUS)
     fields = attrgetter(
         "node.name", "node.state", "node.liveness", "node.grpc_address", "partitions_led", "keys", "bytes"
     )
     return OutputView(
         table=lambda: status_table(status, wide),
-        json=lambda: {**asdict(status), "nodes": [each.pop("node") | each for each in figures()]},
+        json=lambda: {**asdict(status), "nodes": [each.pop("node") | each for each in list(map(asdict, nodes))]},
         plain=lambda: tab_separated(map(fields, nodes)),
     )
 

@@ -12,7 +12,6 @@ from ..._internal.documents.json_layout import indented, readable_json
 from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
 from ..._internal.slicing import finished
 from ...limits import KIB
-from .. import deprecated
 from ..errors import runnable
 from ..index_values import index_value_text
 from ..output import (
@@ -95,9 +94,7 @@ def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
     }
     return OutputView(
         table=lambda: styled(what[outcome]),
-        json=lambda: deprecated.with_old_keys(
-            {"key": key, "outcome": outcome, "changes": fields}, deprecated.RESOLUTION
-        ),
+        json=lambda: {"key": key, "outcome": outcome, "changes": fields},
         plain=lambda: b" ".join([outcome.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
     )
 

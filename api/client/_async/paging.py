@@ -103,7 +103,7 @@ async def names_with_entries(sender: AsyncSender) -> list[str]:
 
 
 async def index_listing(sender: AsyncSender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes, or at least `name`. It avoids `list_indexes`, which a subclass for 0.2.0 may override."""
+    """Lists the indexes, or at least `name`."""
     request = ListDefinitionsRequest(name=name, reads_filters=True)
     return listing_of(await sender.bulk_read(request, timeout))
 

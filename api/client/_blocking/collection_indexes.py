@@ -4,7 +4,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, check_bool, check_str
@@ -110,8 +110,6 @@ class CollectionIndexes:
         name = index.definition.name
         found = listing.indexes.get(name)
         fields = found.fields if found and found.state != "DROPPING" else index.requested_fields(listing.latest_rules)
-        # A subclass written for 0.2.0 lacks the parameter.
-        partial: dict[str, Any] = {"filter": index.definition.filter_text} if index.definition.filter else {}
         try:
             return self._client.create_index(
                 name,
@@ -120,7 +118,7 @@ class CollectionIndexes:
                 unique=index.definition.unique,
                 wait=wait,
                 timeout=timeout,
-                **partial,
+                filter=index.definition.filter_text if index.definition.filter else None,
             )
         except ChangeRefused:
             # A process with another version of the model may have been first.

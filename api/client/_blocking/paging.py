@@ -104,7 +104,7 @@ def names_with_entries(sender: Sender) -> list[str]:
 
 
 def index_listing(sender: Sender, timeout: Duration | None, name: str = "") -> IndexListing:
-    """Lists the indexes, or at least `name`. It avoids `list_indexes`, which a subclass for 0.2.0 may override."""
+    """Lists the indexes, or at least `name`."""
     request = ListDefinitionsRequest(name=name, reads_filters=True)
     return listing_of(sender.bulk_read(request, timeout))
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Generic, Literal, TypeAlias, get_args, get_origin
+from typing import Any, Literal, TypeAlias, get_args, get_origin
 from uuid import UUID
 
 import msgspec
@@ -25,7 +25,6 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike, by_name
-from ..._internal.pickles import loads_earlier_pickles
 from ..._internal.subclasses import Exact, base_value
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
@@ -33,7 +32,6 @@ from .._core.declared_indexes import DeclaredIndex, check_zones, definition_of, 
 from .._core.wire import CheckedTuple
 from .._core.zone_advice import with_model_remedy
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
-from ..results import Record, Value
 from .clock_gaps import gap_at, in_zone
 from .model_objects import values_at
 from .model_paths import as_declared, reads_numbers_from_text, with_substitutes
@@ -70,7 +68,6 @@ NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
 
-@loads_earlier_pickles
 @dataclass(frozen=True, slots=True, init=False)
 class Index:
     """An entry in a model's `__indexes__`: an index name and one to four fields, with dots for nested fields.
@@ -101,14 +98,6 @@ class Index:
     @property
     def _unsigned_fields(self) -> list[str]:
         return list(map(without_sign, self.fields))
-
-
-@dataclass(frozen=True, slots=True)
-class RecordPage(Generic[Value]):
-    """Some results of a query. `next_page_token` continues after them, and is None if no result can follow."""
-
-    records: list[Record[Value]]
-    next_page_token: str | None
 
 
 class ModelIndexField:

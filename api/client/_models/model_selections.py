@@ -338,10 +338,6 @@ class ModelFilter:
         if self._unfit_for_changes is not None:
             raise self._unfit_for_changes
 
-    def options(self) -> dict[str, Any]:
-        """Returns the filter as a keyword argument, or none without a filter: a subclass for 0.2.0 would refuse it."""
-        return {} if self.sent is None else {"filter": self.sent}
-
 
 def _part_of(lookup: ModelLookup) -> Part:
     written = lookup.written()

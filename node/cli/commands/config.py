@@ -5,10 +5,8 @@ import json
 import typer
 
 from ....api.cli.declarations import Commands
-from ....api.cli.errors import print_error
 from ....api.cli.options import Output
 from ....api.cli.output import OutputFormat, show
-from .. import deprecated
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")
@@ -37,8 +35,6 @@ def show_settings(context: typer.Context, config: ConfigFile = None, output: Out
     from ..settings import given_settings, make_config
 
     given = given_settings(given_flags(context), config)
-    for warning in deprecated.warnings_about(given):
-        print_error(f"warning: {warning}")
     show(output, config_view(make_config(given), {name: setting.source for name, setting in given.items()}))
 
 

@@ -11,7 +11,6 @@ import typer
 
 from ....api.cli.declarations import Commands, argument, examples, option
 from ....api.cli.errors import UsageError, check_nodes_run_here
-from .. import deprecated
 
 Unsafe = Annotated[bool, option("--unsafe", "Carry out the recovery. If omitted, only shows what it would do.")]
 RestartEmpty = Annotated[
@@ -102,7 +101,7 @@ def inspect_directory(data_dir: OneDirectory) -> None:
     from ..recovering import locked_nodes, report_about, with_further_processes
 
     with locked_nodes(with_further_processes([data_dir]), reading_directories) as nodes:
-        documents = [encode_document(report_about(node), deprecated.recovery_fields) for node in nodes]
+        documents = [encode_document(report_about(node)) for node in nodes]
     sys.stdout.buffer.write(join_documents(documents))
 
 
@@ -122,7 +121,7 @@ def make_plan(
     plan = new_plan([report for path in reports for report in read_reports(path)], restart_empty)
     print_plan(plan, to_stderr=True)
     require_unsafe(unsafe)
-    sys.stdout.buffer.write(encode_document(plan, deprecated.recovery_fields))
+    sys.stdout.buffer.write(encode_document(plan))
 
 
 @recovery.subcommand("apply", "ringhold recover apply plan.json --data-dir /var/lib/ringhold")

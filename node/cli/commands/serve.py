@@ -10,7 +10,6 @@ from ....api._internal.wording import IS_COMMAND_LINE
 from ....api.cli.declarations import Commands
 from ....api.cli.errors import CommandFailed, check_nodes_run_here
 from ...runtime.signals import exit_on_signals, interrupt_at_end_of_stdin
-from .. import deprecated
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")
@@ -55,15 +54,10 @@ def serve(
     if refusal := refusal_for_serve(config.data_dir, seeds=config.seeds, bootstrap_expect=config.bootstrap_expect):
         raise CommandFailed(refusal)
     from ....api._internal.local.locks import wait_for_unused_node
-    from ...logs import configure_logs, get_logger
+    from ...logs import configure_logs
     from ...process.supervision import run_machine
 
     configure_logs(config.log_level, config.log_format)
-    for warning in deprecated.warnings_about(given):
-        get_logger("node").warning("setting_deprecated", reason=warning)
-    if secret := deprecated.secret_of_local_cluster(config, given):
-        get_logger("node").warning("setting_deprecated", reason=f"set --cluster-secret-file; the node uses {secret}")
-        config = config.model_copy(update={"cluster_secret_file": secret})
     with suppress(OSError):  # opening the directory then reports what is wrong
         wait_for_unused_node(config.data_dir, keep_alive_s=0)  # a node of `Client.local` may still hold the directory
     run_and_exit(run_machine(config, tuple(given)))

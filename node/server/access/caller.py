@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from ....api._internal.backoff import REFUSALS_KEY
-from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY, number_in
+from ....api.errors import CLIENT_RELEASE_KEY, number_in
 from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
@@ -59,7 +59,7 @@ class Caller(msgspec.Struct):
     @property
     def is_stock_client(self) -> bool:
         """Whether this is a gRPC client other than Ringhold's own, which may not try another node after a refusal."""
-        return self.is_grpc and not self.release and not self.is_earlier_client
+        return self.is_grpc and not self.release
 
     @property
     def is_python_up_to_0_11(self) -> bool:
@@ -67,16 +67,6 @@ class Caller(msgspec.Struct):
         headers = dict(self.headers)
         is_python = str(headers.get("user-agent", "grpc-python")).startswith("grpc-python")
         return is_python and headers.get(CLIENT_RELEASE_KEY) in RELEASES_UP_TO_0_11
-
-    @property
-    def is_earlier_client(self) -> bool:
-        """Whether this looks like Ringhold's own client up to 0.3.0, which named its cluster but not its release.
-
-        Other callers share no code with that client, and must get the correct rules of indexes.
-        """
-        headers = dict(self.headers)
-        is_python = str(headers.get("user-agent", "grpc-python")).startswith("grpc-python")
-        return is_python and CLUSTER_ID_KEY in headers and CLIENT_RELEASE_KEY not in headers
 
 
 def peer_address(host: str, port: int) -> str:

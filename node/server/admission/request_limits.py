@@ -18,7 +18,7 @@ ROLE_NAME_BYTES_MIN = len('"a"')
 
 
 def check_cluster_change(request: cluster_pb2.ChangeRequest, _limits: Limits) -> None:
-    check_operation_count(max(len(request.operations), len(request.changes)))
+    check_operation_count(len(request.operations))
     if (size := request.ByteSize()) > CHANGE_BYTES_MAX:
         raise too_large(Reason.CHANGE_INVALID, "the change", size, CHANGE_BYTES_MAX)
 

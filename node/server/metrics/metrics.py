@@ -35,7 +35,6 @@ from ...runtime.event_loop import idle_s
 from ...storage.engine import Engine
 from ...storage.replica_records import DAMAGED, GONE, INSTALLING
 from ..admission.admission import Admission
-from ..deprecated import with_old_metrics
 from ..methods import METHODS
 from .call_counters import NO_METHOD, OK, CallCounters
 from .metric_families import Family, counter, family, gauge, histogram
@@ -92,7 +91,7 @@ class NodeCollector:
         for section in sections:
             await asyncio.sleep(0)
             for metrics in section:
-                for metric in with_old_metrics(metrics):
+                for metric in metrics:
                     yield metric
 
     def _release(self) -> Iterable[Family]:

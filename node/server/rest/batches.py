@@ -197,7 +197,6 @@ class ResolutionJson(AnswerModel, kw_only=True):
 
     key: Written
     outcome: Outcome
-    fate: Annotated[Outcome, Meta(description="The old name of `outcome`.", extra_json_schema={"deprecated": True})]
     changes: list[ResultJson]
     succeeded: bool | UnsetType = UNSET
 
@@ -216,7 +215,7 @@ async def resolve(call: RestCall, given: ResolveParameters) -> ResolutionJson:
         for result in response.results
     ]
     outcome, succeeded = OUTCOMES[response.outcome], response.succeeded if response.HasField("succeeded") else UNSET
-    return ResolutionJson(key=json_bytes(key), outcome=outcome, fate=outcome, changes=changes, succeeded=succeeded)
+    return ResolutionJson(key=json_bytes(key), outcome=outcome, changes=changes, succeeded=succeeded)
 
 
 ROUTES: Final = (

@@ -209,7 +209,7 @@ WITHOUT_CALLS = {
 
 
 def public_methods():
-    """Those of all public classes but `AsyncAdmin`. The source is read, because it has no deprecated aliases."""
+    """Those of all public classes but `AsyncAdmin`."""
     for name in ringhold.api.client.__all__:
         if name.startswith("Async") and name != "AsyncAdmin":
             source = inspect.getsource(getattr(ringhold.api.client, name))

@@ -163,7 +163,7 @@ async def test_a_client_uses_changed_files(
 
 def test_the_reference_has_the_metrics(three_with_tls: Sequence[NodeProcess]) -> None:
     """The page, which is written from the source, has each metric that a node serves under its present name."""
-    served = re.findall(r"^# HELP (ringhold_\w+) (?!Deprecated)(.+)", metrics_of(three_with_tls[0]), re.MULTILINE)
+    served = re.findall(r"^# HELP (ringhold_\w+) (.+)", metrics_of(three_with_tls[0]), re.MULTILINE)
     listed = re.findall(r"^\| `(\w+)`.* \| (.+) \|$", (ROOT / "docs/reference/metrics.md").read_text(), re.MULTILINE)
     assert "ringhold_certificate_expires_in_seconds" in dict(served)
     assert set(served) <= set(listed)

@@ -119,8 +119,7 @@ def test_dir_lists_the_public_names() -> None:
     """Prompts can complete them before they are loaded."""
     program = "import sys, ringhold; sys.modules.update({f'has {name}': None for name in dir(ringhold)})"
     names = {name.removeprefix("has ") for name in loaded_by(program) if name.startswith("has ")}
-    old = {"Fate", "KeepNode", "Order", "Outcome", "RecordPage", "Topology"}
-    assert {name for name in names if not name.startswith("__")} == set(ringhold.__all__) - old
+    assert {name for name in names if not name.startswith("__")} == set(ringhold.__all__)
     assert "__version__" in names
 
 

@@ -325,7 +325,6 @@ def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert json.loads(ringhold(*other, "-o", "json").out) == {
         "key": "k",
         "outcome": "aborted",
-        "fate": "aborted",
         "changes": [],
     }
     assert ringhold(*other).out == b"not applied: the write to k was not applied and never will be\n"

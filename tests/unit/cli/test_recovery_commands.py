@@ -112,17 +112,7 @@ def test_the_three_steps(ringhold: Ringhold, survivor: Path, tmp_path: Path) -> 
     assert planned.code == 0
     assert "may be lost" in planned.err
     content = json.loads(planned.out)["content"]
-    assert content["dead"] == content["removed_nodes"] != []
-    assert content["groups"][0].keys() >= {
-        "fate",
-        "best",
-        "position",
-        "missing",
-        "ahead",
-        "began",
-        "began_term",
-        "copies",
-    }
+    assert content["removed_nodes"] != []
     plan.write_text(planned.out)
     for _ in range(2):
         applied = ringhold("apply", str(plan), "--yes", "--data-dir", str(survivor))

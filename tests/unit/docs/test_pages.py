@@ -104,7 +104,7 @@ def test_guides_describe_a_new_cluster() -> None:
 
 @pytest.mark.parametrize("kind", [Client, Admin])
 def test_every_method_is_listed(kind: type) -> None:
-    """The page of the Python client has a section for each method that is not deprecated."""
+    """The page of the Python client has a section for each method."""
     page = (ROOT / "docs" / "reference" / "python.md").read_text()
     methods = {name for name, member in vars(kind).items() if callable(member) and name[0] != "_"}
     methods -= getattr(kind, "_old_members", set())

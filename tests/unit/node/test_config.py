@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import structlog
 from msgspec import convert
-from support.serve_settings import load_config, node_config
+from support.serve_settings import load_config
 
 from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.limits import Limits
@@ -386,14 +386,6 @@ def test_flags_of_serve() -> None:
         "kubernetes_api",
         "kubernetes_account",
     }
-
-
-@pytest.mark.long
-def test_the_former_name_of_bootstrap_expect() -> None:
-    """`--expect` sets `bootstrap_expect`, unless `--bootstrap-expect` is given, too."""
-    command_line = ["serve", "--data-dir=d", "--expect=1"]
-    assert node_config(command_line).bootstrap_expect == 1
-    assert node_config([*command_line, "--seeds=a:1", "--bootstrap-expect=2"]).bootstrap_expect == 2
 
 
 def test_which_settings_leave_a_node_open(tmp_path: Path) -> None:

@@ -142,7 +142,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class NodeStatus(_message.Message):
-    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "authority_expires_in_s", "certificate_lacks_host", "certificate_error", "insecure", "is_open", "feature_level_max", "outcomes", "transactions", "entries_behind", "reluctant_for")
+    __slots__ = ("node", "reachable", "partitions_led", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "leadership_blockers", "unhealthy", "scrub_age_s", "damage_found", "unreachable", "certificate_expires_in_s", "authority_expires_in_s", "certificate_lacks_host", "certificate_error", "insecure", "is_open", "feature_level_max", "outcomes", "transactions", "entries_behind")
     NODE_FIELD_NUMBER: _ClassVar[int]
     REACHABLE_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_LED_FIELD_NUMBER: _ClassVar[int]
@@ -167,7 +167,6 @@ class NodeStatus(_message.Message):
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_BEHIND_FIELD_NUMBER: _ClassVar[int]
-    RELUCTANT_FOR_FIELD_NUMBER: _ClassVar[int]
     node: Node
     reachable: bool
     partitions_led: int
@@ -192,8 +191,7 @@ class NodeStatus(_message.Message):
     outcomes: OutcomeTables
     transactions: WaitingTransactions
     entries_behind: int
-    reluctant_for: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ..., reluctant_for: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., reachable: bool = ..., partitions_led: _Optional[int] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub_age_s: _Optional[float] = ..., damage_found: _Optional[int] = ..., unreachable: _Optional[_Iterable[_Union[UnreachableNode, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[_Union[OutcomeTables, _Mapping]] = ..., transactions: _Optional[_Union[WaitingTransactions, _Mapping]] = ..., entries_behind: _Optional[int] = ...) -> None: ...
 
 class OutcomeTables(_message.Message):
     __slots__ = ("count", "bytes", "fullest_ratio", "fullest_partition", "largest_user")
@@ -376,17 +374,15 @@ class Move(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., adding: _Optional[_Iterable[str]] = ..., removing: _Optional[_Iterable[str]] = ..., step: _Optional[_Union[MoveStep, str]] = ..., bytes_done: _Optional[int] = ..., bytes_total: _Optional[int] = ...) -> None: ...
 
 class ChangeRequest(_message.Message):
-    __slots__ = ("operations", "dry_run", "changes")
+    __slots__ = ("operations", "dry_run")
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
-    CHANGES_FIELD_NUMBER: _ClassVar[int]
     operations: _containers.RepeatedCompositeFieldContainer[ClusterOperation]
     dry_run: bool
-    changes: _containers.RepeatedCompositeFieldContainer[ClusterOperation]
-    def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ..., changes: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ...) -> None: ...
+    def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ...) -> None: ...
 
 class ClusterOperation(_message.Message):
-    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "heal_after_s", "maintenance", "keep", "add")
+    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "heal_after_s", "maintenance")
     DECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     RECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -397,8 +393,6 @@ class ClusterOperation(_message.Message):
     RAISE_FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     HEAL_AFTER_S_FIELD_NUMBER: _ClassVar[int]
     MAINTENANCE_FIELD_NUMBER: _ClassVar[int]
-    KEEP_FIELD_NUMBER: _ClassVar[int]
-    ADD_FIELD_NUMBER: _ClassVar[int]
     decommission: str
     recommission: str
     remove: str
@@ -409,9 +403,7 @@ class ClusterOperation(_message.Message):
     raise_feature_level: bool
     heal_after_s: int
     maintenance: Maintenance
-    keep: str
-    add: int
-    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., heal_after_s: _Optional[int] = ..., maintenance: _Optional[_Union[Maintenance, _Mapping]] = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
+    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., heal_after_s: _Optional[int] = ..., maintenance: _Optional[_Union[Maintenance, _Mapping]] = ...) -> None: ...
 
 class Maintenance(_message.Message):
     __slots__ = ("node", "host", "on")
@@ -490,7 +482,7 @@ class ScrubRequest(_message.Message):
     def __init__(self, node: _Optional[str] = ..., bytes_per_s: _Optional[int] = ..., rebuild: bool = ...) -> None: ...
 
 class ScrubProgress(_message.Message):
-    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "replicas_uncompared", "comparison_failing_s", "groups", "groups_in_all", "uncounted")
+    __slots__ = ("node", "groups_done", "groups_total", "records", "bytes", "seconds", "damage", "is_done", "unhealthy", "groups_uncounted", "groups_uncompared", "replicas_uncompared", "comparison_failing_s")
     NODE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_DONE_FIELD_NUMBER: _ClassVar[int]
     GROUPS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -504,9 +496,6 @@ class ScrubProgress(_message.Message):
     GROUPS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_UNCOMPARED_FIELD_NUMBER: _ClassVar[int]
     COMPARISON_FAILING_S_FIELD_NUMBER: _ClassVar[int]
-    GROUPS_FIELD_NUMBER: _ClassVar[int]
-    GROUPS_IN_ALL_FIELD_NUMBER: _ClassVar[int]
-    UNCOUNTED_FIELD_NUMBER: _ClassVar[int]
     node: str
     groups_done: int
     groups_total: int
@@ -520,30 +509,21 @@ class ScrubProgress(_message.Message):
     groups_uncompared: int
     replicas_uncompared: int
     comparison_failing_s: float
-    groups: int
-    groups_in_all: int
-    uncounted: int
-    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., comparison_failing_s: _Optional[float] = ..., groups: _Optional[int] = ..., groups_in_all: _Optional[int] = ..., uncounted: _Optional[int] = ...) -> None: ...
+    def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., comparison_failing_s: _Optional[float] = ...) -> None: ...
 
 class Damage(_message.Message):
-    __slots__ = ("partition", "is_node_record", "description", "action", "is_elsewhere", "is_of_node", "what", "done")
+    __slots__ = ("partition", "is_node_record", "description", "action", "is_elsewhere")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     IS_NODE_RECORD_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     ACTION_FIELD_NUMBER: _ClassVar[int]
     IS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
-    IS_OF_NODE_FIELD_NUMBER: _ClassVar[int]
-    WHAT_FIELD_NUMBER: _ClassVar[int]
-    DONE_FIELD_NUMBER: _ClassVar[int]
     partition: int
     is_node_record: bool
     description: str
     action: str
     is_elsewhere: bool
-    is_of_node: bool
-    what: str
-    done: str
-    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ..., is_elsewhere: bool = ..., is_of_node: bool = ..., what: _Optional[str] = ..., done: _Optional[str] = ...) -> None: ...
+    def __init__(self, partition: _Optional[int] = ..., is_node_record: bool = ..., description: _Optional[str] = ..., action: _Optional[str] = ..., is_elsewhere: bool = ...) -> None: ...
 
 class ExplainRequest(_message.Message):
     __slots__ = ("key",)

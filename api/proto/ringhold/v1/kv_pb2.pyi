@@ -46,13 +46,6 @@ class RequestOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REQUEST_OUTCOME_APPLIED: _ClassVar[RequestOutcome]
     REQUEST_OUTCOME_ABORTED: _ClassVar[RequestOutcome]
     REQUEST_OUTCOME_UNKNOWN: _ClassVar[RequestOutcome]
-
-class Fate(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
-    __slots__ = ()
-    FATE_UNSPECIFIED: _ClassVar[Fate]
-    FATE_APPLIED: _ClassVar[Fate]
-    FATE_ABORTED: _ClassVar[Fate]
-    FATE_UNKNOWN: _ClassVar[Fate]
 CONSISTENCY_UNSPECIFIED: Consistency
 CONSISTENCY_LINEARIZABLE: Consistency
 CONSISTENCY_STALE: Consistency
@@ -79,10 +72,6 @@ REQUEST_OUTCOME_UNSPECIFIED: RequestOutcome
 REQUEST_OUTCOME_APPLIED: RequestOutcome
 REQUEST_OUTCOME_ABORTED: RequestOutcome
 REQUEST_OUTCOME_UNKNOWN: RequestOutcome
-FATE_UNSPECIFIED: Fate
-FATE_APPLIED: Fate
-FATE_ABORTED: Fate
-FATE_UNKNOWN: Fate
 
 class Header(_message.Message):
     __slots__ = ("partition", "topology_epoch", "log_time_ms", "stale", "behind_ms")
@@ -975,28 +964,16 @@ class MutationResult(_message.Message):
     def __init__(self, version: _Optional[int] = ..., existed: bool = ..., number: _Optional[int] = ..., error: _Optional[_Union[OperationError, _Mapping]] = ...) -> None: ...
 
 class ResolveResponse(_message.Message):
-    __slots__ = ("outcome", "results", "header", "succeeded", "fate", "outcomes")
+    __slots__ = ("outcome", "results", "header", "succeeded")
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     HEADER_FIELD_NUMBER: _ClassVar[int]
     SUCCEEDED_FIELD_NUMBER: _ClassVar[int]
-    FATE_FIELD_NUMBER: _ClassVar[int]
-    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     outcome: RequestOutcome
     results: _containers.RepeatedCompositeFieldContainer[MutationResult]
     header: Header
     succeeded: bool
-    fate: Fate
-    outcomes: _containers.RepeatedCompositeFieldContainer[MutationOutcome]
-    def __init__(self, outcome: _Optional[_Union[RequestOutcome, str]] = ..., results: _Optional[_Iterable[_Union[MutationResult, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., succeeded: bool = ..., fate: _Optional[_Union[Fate, str]] = ..., outcomes: _Optional[_Iterable[_Union[MutationOutcome, _Mapping]]] = ...) -> None: ...
-
-class MutationOutcome(_message.Message):
-    __slots__ = ("version", "existed")
-    VERSION_FIELD_NUMBER: _ClassVar[int]
-    EXISTED_FIELD_NUMBER: _ClassVar[int]
-    version: int
-    existed: bool
-    def __init__(self, version: _Optional[int] = ..., existed: bool = ...) -> None: ...
+    def __init__(self, outcome: _Optional[_Union[RequestOutcome, str]] = ..., results: _Optional[_Iterable[_Union[MutationResult, _Mapping]]] = ..., header: _Optional[_Union[Header, _Mapping]] = ..., succeeded: bool = ...) -> None: ...
 
 class StoredMatches(_message.Message):
     __slots__ = ("format", "pairs", "rows")

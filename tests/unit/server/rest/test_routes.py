@@ -128,7 +128,7 @@ async def test_an_unknown_outcome_can_be_resolved() -> None:
             node.cluster.request_faults, metadata = no_faults, unknown.json["metadata"]
             headers = [f"Ringhold-Request-Id: {metadata['request_id']}", f"Ringhold-Anchor: {metadata['anchor']}"]
             resolved = (await node.ask(f"POST /v1/resolve/{key}", None, headers)).json
-            assert resolved["outcome"] == resolved["fate"] == fate
+            assert resolved["outcome"] == fate
 
 
 async def test_missing_partitions_are_an_error_or_marked() -> None:
