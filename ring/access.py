@@ -321,12 +321,12 @@ class AccessRules:
     def document(self) -> dict[str, object]:
         """What is encoded as JSON."""
         document = self._document_without_sessions()
-        if self.ended_sessions:  # version 0.2.0 rejects the field
+        if self.ended_sessions:
             document["ended_sessions"] = self.ended_sessions
         return document
 
     def _document_without_sessions(self) -> dict[str, object]:
-        """The JSON without ended sessions. Only roles with limits have those fields, which release 0.1.0 rejects."""
+        """The JSON without ended sessions. Only roles with limits have those fields."""
         roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
         return {"users": self.users, "roles": roles, "tokens": self.tokens}
 
@@ -368,6 +368,11 @@ class AccessRules:
             tuple(sorted(tokens.values(), key=attrgetter("sha256"))),
             tuple(sorted(_shortened({key: ids for key, ids in ended.items() if key in tokens}).items())),
         )
+
+
+def owner_of(user: Permissions | None) -> bytes:
+    """The owner of a request's commands and outcomes. `user` is None if the cluster has no users."""
+    return b"" if user is None else user.user.encode()
 
 
 class PermissionsByUser(Mapping[str, Permissions]):

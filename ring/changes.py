@@ -53,7 +53,7 @@ class TopologyChange:
     version: Literal[1] = 1
     """The version of this format, which is stored in the log. A node stops at a version that it does not know."""
     feature_level: int | UnsetType = UNSET
-    """Encoded only if it changes, because the releases of level 1 reject a command with this field."""
+    """Encoded only if it changes."""
     quotas: tuple[Quota, ...] | UnsetType = UNSET
     """Encoded only if they change, for the same reason."""
     healing: HealingRules | UnsetType = UNSET

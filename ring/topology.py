@@ -14,7 +14,6 @@ from typing import TypeAlias
 import msgspec
 
 from .access import AccessRules
-from .feature_levels import ENDED_SESSIONS_LEVEL, HEALING_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
 from .hashing import check_partition_count
 from .node import NodeDescriptor
 
@@ -164,11 +163,7 @@ class Topology:
         if ids != sorted(set(ids)):
             raise InvalidTopology("the nodes are not in ascending order of their ids, or not unique")
         _check_distinct("a node's name", [node.name for node in self.nodes if node.state is not NodeState.REMOVED])
-        if self.feature_level < ROLE_LIMITS_LEVEL and any(role.has_limits for role in self.access.roles):
-            raise InvalidTopology(f"the limits of roles need feature level {ROLE_LIMITS_LEVEL}")
         _check_quotas(self)
-        if self.feature_level < ENDED_SESSIONS_LEVEL and self.access.ended_sessions:
-            raise InvalidTopology(f"ending a session needs feature level {ENDED_SESSIONS_LEVEL}")
         _check_targets(self)
         _check_healing(self)
         _check_size(self)
@@ -240,9 +235,9 @@ class Topology:
             "system_voters": [position[node_id] for node_id in self.system_voters],
             "moving": [[group, [position[node_id] for node_id in holders]] for group, holders in self.moving],
         }
-        if not self.quotas:  # earlier releases reject the field
+        if not self.quotas:
             del document["quotas"]
-        if self.healing == NO_HEALING:  # releases below HEALING_LEVEL reject the field
+        if self.healing == NO_HEALING:
             del document["healing"]
         return msgspec.json.encode(document, order="sorted")
 
@@ -282,8 +277,6 @@ def _check_range(what: str, number: int, lowest: int, highest: int) -> None:
 
 def _check_quotas(topology: Topology) -> None:
     prefixes = [quota.prefix for quota in topology.quotas]
-    if prefixes and topology.feature_level < QUOTAS_LEVEL:
-        raise InvalidTopology(f"quotas need feature level {QUOTAS_LEVEL}")
     if len(prefixes) > QUOTAS_MAX:
         raise InvalidTopology(f"a cluster has at most {QUOTAS_MAX} quotas: remove one")
     if prefixes != sorted(set(prefixes)):
@@ -310,9 +303,6 @@ def _check_targets(topology: Topology) -> None:
 
 def _check_healing(topology: Topology) -> None:
     rules = topology.healing
-    is_used = rules != NO_HEALING or any(node.state is NodeState.VACATED for node in topology.nodes)
-    if is_used and topology.feature_level < HEALING_LEVEL:
-        raise InvalidTopology(f"healing needs feature level {HEALING_LEVEL}")
     _check_range("heal_after_s", rules.after_s, 0, HEAL_AFTER_S_MAX)
     for _, times in rules.times_vacated:
         _check_range("the number of times that a node was vacated", times, 1, EPOCH_MAX)

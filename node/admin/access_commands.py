@@ -12,7 +12,6 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeAccessReply,
     ChangeAccessRequest,
-    DescribeRequest,
     EpochRequest,
     Reply,
     Request,
@@ -20,16 +19,13 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.access import AccessOperation, EndSession, Right, Role
-from ...ring.feature_levels import BACKUPS_LEVEL, ENDED_SESSIONS_LEVEL, INDEXES_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
+from ...ring.access import AccessOperation, EndSession, Right
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
-from ..replication.pending import NotLeader
 from ..router.router import LeaderAttempt, Router
 from ..runtime.clock import Clock
-from ..statemachine.levels import not_enabled
 
 SIGN_OUTS_AT_ONCE_MAX = 20
 SIGN_OUT_INTERVAL_S = 3.0
@@ -65,20 +61,11 @@ class AccessCommands:
     ) -> auth_pb2.ChangeAccessResponse:
         """Commit a change if its author still has the permission, and wait until the nodes use it.
 
-        Raises AccessDenied, InvalidRequest, ChangeRefused, Unsupported and Unavailable.
+        Raises AccessDenied, InvalidRequest, ChangeRefused and Unavailable.
         """
-        operations, level = operations_of(request), self._topology().feature_level
-        if level < ROLE_LIMITS_LEVEL and any(isinstance(each, Role) and each.has_limits for each in operations):
-            raise not_enabled(ROLE_LIMITS_LEVEL, level)  # here, because a leader of release 0.1.0 may ignore them
-        granted = {grant.right for each in operations if isinstance(each, Role) for grant in each.grants}
-        if level < INDEXES_LEVEL and Right.INDEX in granted:
-            raise not_enabled(INDEXES_LEVEL, level)  # that release could not read the topology
-        if level < BACKUPS_LEVEL and Right.BACKUP in granted:
-            raise not_enabled(BACKUPS_LEVEL, level)
-        if level < QUOTAS_LEVEL and Right.QUOTA in granted:
-            raise not_enabled(QUOTAS_LEVEL, level)
+        operations = operations_of(request)
         if any(isinstance(each, EndSession) for each in operations):
-            self._admit_sign_out(operations, author, level)
+            self._admit_sign_out(operations, author)
 
         async def forward(leader: LeaderAttempt) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
@@ -90,12 +77,10 @@ class AccessCommands:
         unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
-    def _admit_sign_out(self, operations: Sequence[AccessOperation], author: Author | None, level: int) -> None:
-        """Check the author, feature level and rate of a sign-out. Raises AccessDenied, Unsupported and RateLimited."""
+    def _admit_sign_out(self, operations: Sequence[AccessOperation], author: Author | None) -> None:
+        """Check the author and rate of a sign-out. Raises AccessDenied and RateLimited."""
         if author is None or not is_sign_out(operations, author):
             raise error_for(Reason.PERMISSION_DENIED, "a session is ended with its own token, and by itself")
-        if level < ENDED_SESSIONS_LEVEL:
-            raise not_enabled(ENDED_SESSIONS_LEVEL, level)
         now = self._clock.now()
         paid_at = max(now, self._sign_outs_paid_at.get(author.user, now)) + SIGN_OUT_INTERVAL_S
         wait_s = paid_at - now - SIGN_OUTS_AT_ONCE_MAX * SIGN_OUT_INTERVAL_S
@@ -114,15 +99,7 @@ class AccessCommands:
         """Ask the leader of the system group for the epoch of the newest rules. Raises RingholdError."""
 
         async def ask(leader: LeaderAttempt) -> int:
-            try:
-                return (await leader.send(Request(epoch=EpochRequest()))).epoch.epoch
-            except RingholdError as error:
-                if error.reason != "UNKNOWN_REQUEST":
-                    raise
-            described = (await leader.send(Request(describe=DescribeRequest()))).describe  # of release 0.1.0
-            if all(led.group != SYSTEM_GROUP for led in described.led_groups):
-                raise NotLeader(SYSTEM_GROUP, None, 0)
-            return described.topology_epoch
+            return (await leader.send(Request(epoch=EpochRequest()))).epoch.epoch
 
         return await self._router.call_leader(
             SYSTEM_GROUP, deadline, lambda _: self._topology_changes.committed_epoch(), ask

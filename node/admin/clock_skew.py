@@ -19,7 +19,7 @@ from ..runtime.clock import Clock
 
 
 class ClockSkew:
-    """A `HeartbeatRider` that compares wall clocks. Peers of releases up to 0.7.0 send none, and are left out.
+    """A `HeartbeatRider` that compares wall clocks.
 
     `acknowledged_sent_at(peer, heartbeat)` returns when this node sent the heartbeat that this one acknowledges, or
     None if that is unknown. `name` is the name of this node, and `name_of(peer)` that of a peer.

@@ -20,7 +20,6 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
-from ...ring.feature_levels import OUTCOME_SWEEPS_LEVEL
 from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition
@@ -533,9 +532,6 @@ def outcome_problems(report: ClusterReport) -> Iterator[Problem]:
     shown = listed([f"partition {partition} ({ratio:.0%})" for partition, ratio in sorted(ratios.items())])
     message = f"writes may fail with DEDUPE_FULL, because the table of request outcomes is nearly full in {shown}"
     health = DEGRADED if max(ratios.values()) >= OUTCOMES_DEGRADED_RATIO else HEALTHY
-    if report.topology.feature_level < OUTCOME_SWEEPS_LEVEL:
-        health = HEALTHY  # the remedy is a rolling upgrade, which waits for a healthy cluster after each node
-        message += f". It is larger from feature level {OUTCOME_SWEEPS_LEVEL}"
     yield health, "OUTCOMES_NEARLY_FULL", message
 
 

@@ -12,14 +12,12 @@ from ...api.proto.ringhold.v1 import usage_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.access import Permissions, Right
-from ...ring.feature_levels import QUOTAS_LEVEL
 from ...ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
 from ..context import NodeContext
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..router.router import LeaderAttempt, Router
-from ..statemachine.levels import not_enabled
 from .quota_sums import QuotaSums
 
 
@@ -45,15 +43,13 @@ class QuotaCommands:
     async def change(
         self, request: usage_pb2.ChangeQuotaRequest, deadline: float, author: Author | None = None
     ) -> usage_pb2.ChangeQuotaResponse:
-        """Commit a change, and wait until the live nodes know it. Raises as `_commit`, InvalidRequest, Unsupported."""
+        """Commit a change, and wait until the live nodes know it. Raises as `_commit`, and InvalidRequest."""
         if not request.HasField("bytes_max") and not request.remove:
             raise change_invalid("a change of a quota has either `bytes_max` or `remove`")
         try:
             Quota(request.prefix, request.bytes_max)  # only to validate them
         except InvalidTopology as error:
             raise change_invalid(str(error)) from error
-        if (level := self._store.topology.feature_level) < QUOTAS_LEVEL:
-            raise not_enabled(QUOTAS_LEVEL, level)
         bytes_max = None if request.remove else request.bytes_max
         change = peer_pb2.ChangeQuotaRequest(prefix=request.prefix, bytes_max=bytes_max, author=author)
 

@@ -17,7 +17,6 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
-from ...ring.feature_levels import LAG_REPORTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
 from ..backups.last_backup import newest_backup, reported_points
 from ..own_records.rebuilt_engine import RebuiltEngine
@@ -233,7 +232,6 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
     topology, described = report.topology, report.descriptions.get(node.id)
     if described is None:
         return cluster_pb2.NodeStatus(node=node, reachable=False)
-    is_lag_known = described.feature_level_max >= LAG_REPORTS_LEVEL or node.id in report.entries_behind
     status = cluster_pb2.NodeStatus(
         node=node,
         reachable=True,
@@ -243,7 +241,7 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
         bytes=described.bytes,
         engine=described.engine,
         version=described.version,
-        feature_level_max=described.feature_level_max or 1,
+        feature_level_max=described.feature_level_max,
         uptime_s=described.uptime_s,
         leadership_blockers=described.leadership_blockers,
         unhealthy=encode_unhealthy_replicas(described.unhealthy_replicas),
@@ -262,9 +260,9 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
         certificate_lacks_host=described.certificate_lacks_host,
         certificate_error=described.certificate_error,
         insecure=described.insecure,
-        outcomes=encode_outcome_tables(described) if described.feature_level_max else None,
+        outcomes=encode_outcome_tables(described),
         transactions=encode_transactions(described.transactions) if described.HasField("transactions") else None,
-        entries_behind=report.entries_behind[node.id] if is_lag_known else None,
+        entries_behind=report.entries_behind[node.id],
     )
     if (is_known_open := is_open(described, topology)) is not None:
         status.is_open = is_known_open
@@ -272,7 +270,7 @@ def encode_node_status(report: ClusterReport, node: cluster_pb2.Node) -> cluster
 
 
 def is_open(described: DescribeReply, topology: Topology) -> bool | None:
-    """Whether a node is open. An earlier release does not say, but is closed if it knows of users. None if unknown."""
+    """Whether a node is open. One that starts or stops does not say, but is closed if it knows of users."""
     if described.HasField("is_open"):
         return described.is_open
     knows_users = topology.access.users and described.topology_epoch == topology.epoch

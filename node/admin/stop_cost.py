@@ -45,7 +45,6 @@ class Peer:
     def __init__(self, described: DescribeReply | None, state: MemberState | None) -> None:
         self.has_answered = described is not None
         described = described or DescribeReply()
-        # Releases up to 0.7.0 send no phase. They begin to drain as soon as they get the signal.
         self.is_stopping = described.stop_phase == STOP_PHASE_STOPPING or DRAINING in described.leadership_blockers
         has_left = not self.has_answered and state is MemberState.LEFT
         # One late answer must not pass for a lost quorum, which would end the wait.

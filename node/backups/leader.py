@@ -12,13 +12,12 @@ from contextlib import asynccontextmanager
 from google.protobuf.message import DecodeError
 
 from ...api._internal.wire.access import message_of
-from ...api.errors import Overloaded, Reason, RingholdError, error_for
+from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart, GroupMode
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
-from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, WITNESSES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..peers.exchange import RequestLost
@@ -29,7 +28,6 @@ from ..statemachine.backup_commands import (
     BACKUP_COMMAND,
     INSTANT_BYTES,
     encode_backup_command,
-    is_for_continuous_backup,
     parse_backup_command,
 )
 from ..statemachine.catalog import READY, Outline, load_catalog
@@ -49,7 +47,7 @@ STRETCH_MAX = 300
 """A hold must outlast a commit, so a gateway may ask for one that is up to this many times as long."""
 
 UNRENEWED_STRETCH_MAX = 9
-"""A hold that is stretched more needs renewals, which bounds the delay if a node dies. 0.3.0 grants no longer hold."""
+"""A hold that is stretched more needs renewals, which bounds the delay if a node dies."""
 
 COMMITTED_PARTS_MAX = 32_768
 """The most transaction parts in the reply of one node, so that it fits into a frame."""
@@ -129,7 +127,7 @@ class BackupLeader:
                     )
                     partitions[group] = partition_in_mode(machine.state.mode)
                     outlines.add(self._outline_of(group, machine))
-                    if not kept_from and self._context.topology_store.topology.feature_level >= WITNESSES_LEVEL:
+                    if not kept_from:
                         marker.is_witnessed = True
                         partitions[group].tag = tag_of(request.instant)
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
@@ -185,17 +183,11 @@ class BackupLeader:
         return Reply(backup=reply)
 
     def _checked(self, command: bytes) -> bytes:
-        """Check a command's form and feature level. One that a replica can't read would stop that replica (P11)."""
+        """Check a command's form. One that a replica can't read would stop that replica (P11)."""
         try:
             parsed = parse_backup_command(command)
         except UnknownCommand as error:
             raise RingholdError("UNKNOWN_REQUEST", str(error)) from error
-        level = CONTINUOUS_BACKUPS_LEVEL if is_for_continuous_backup(parsed) else BACKUPS_LEVEL
-        if parsed.HasField("slot") or parsed.mode.stops_expiry:
-            level = SLOTS_LEVEL
-        topology = self._context.topology_store.current
-        if topology is None or topology.feature_level < level:  # the sender has learned of the level first
-            raise error_for(Reason.NOT_READY, f"a leader does not know feature level {level} yet")
         return encode_backup_command(parsed)
 
     def _propose(self, group: int, command: bytes) -> "asyncio.Future[Applied]":

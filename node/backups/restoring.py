@@ -7,14 +7,13 @@ from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID
 from ...api.errors import InvalidRequest, Reason, RingholdError, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
-from ...ring.access import Permissions
+from ...ring.access import Permissions, owner_of
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied
 from ..router.outcomes import applied_outcome
 from ..runtime.slices import ITEM_WORK, Slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
-from ..statemachine.levels import owner_at
 from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
 from ..transactions.mutations import checked_ttl, refusal_of
 from ..transactions.submitter import Submitter
@@ -40,7 +39,7 @@ class Restoring:
         self, request: RestoreRecordsRequest, topology: Topology, user: Permissions | None, deadline: float
     ) -> RestoreRecordsResponse:
         """Raises RingholdError. If a record is invalid, none is written."""
-        partitions, owner = topology.partitions, owner_at(topology.feature_level, user)
+        partitions, owner = topology.partitions, owner_of(user)
         by_partition: dict[int, list[Restored]] = {}
         keys: set[bytes] = set()
         slice_ = Slice()

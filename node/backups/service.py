@@ -10,7 +10,6 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Catalog,
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ...ring.access import Permissions
-from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
 from ..gateway.gateway import Gateway
@@ -31,7 +30,6 @@ from ..statemachine.backup_commands import (
     is_valid_mode,
     is_valid_slot,
 )
-from ..statemachine.levels import not_enabled
 from .calls import BackupPeers, decode_reply, for_groups, matching_reply, mode_in
 from .coordinator import SnapshotCoordinator, WantedSnapshot, journal_lost, keeps_interval
 from .leader import BackupLeader
@@ -87,7 +85,6 @@ class BackupService:
             raise invalid(
                 f"the request_id of a snapshot must have {REQUEST_BYTES} bytes, not {len(request.request_id)}"
             )
-        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.begins_journal else BACKUPS_LEVEL)
         wanted = WantedSnapshot(request.request_id, lease_ms, request.begins_journal)
         begun = await self._coordinator.begin(wanted, deadline)
         if (refusal := refusal_of(begun)) is None:
@@ -99,7 +96,7 @@ class BackupService:
 
     async def take_point(self, request: pb2.TakePointRequest, deadline: float) -> pb2.TakePointResponse:
         lease_ms = checked_lease(request.lease_ms)
-        partitions = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).partitions
+        partitions = self._context.topology_store.topology.partitions
         if len(request.kept_from) != partitions:
             raise invalid(
                 f"kept_from has an interval for each of {partitions} partitions, not {len(request.kept_from)}"
@@ -113,7 +110,6 @@ class BackupService:
         return await self._read_page(request, None, deadline)
 
     async def read_journal(self, request: pb2.ReadJournalRequest, deadline: float) -> pb2.ReadJournalResponse:
-        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
         journal = check_instant(request.journal)
         wanted = pb2.ReadInstantRequest(instant=journal, partition=request.partition, after=request.after)
         return pb2.ReadJournalResponse(page=await self._read_page(wanted, request.interval, deadline))
@@ -124,7 +120,7 @@ class BackupService:
         """Read a page from any replica that keeps it. All have the same records, so the leader is only a fallback."""
         for key in filter(None, (request.after, request.prefix)):
             self._context.settings.limits.check_key(key)
-        if request.partition >= (partitions := self._enabled_topology().partitions):
+        if request.partition >= (partitions := self._context.topology_store.topology.partitions):
             raise invalid(f"the cluster has the partitions 0 to {partitions - 1}, not {request.partition}")
         router, group = self._router, group_of_partition(request.partition)
         page = InstantPageRequest(request=request.SerializeToString(), interval=interval)
@@ -164,7 +160,6 @@ class BackupService:
     async def keep(self, request: pb2.KeepInstantRequest, deadline: float) -> pb2.KeepInstantResponse:
         instant = check_instant(request.instant)
         command = BackupCommand(instant=instant, keep_ms=checked_lease(request.lease_ms))
-        self._enabled_topology()
 
         async def keep_in(group: int) -> None:
             if not (await self._peers.ask_leader(group, instant, deadline, command))[1].is_kept:
@@ -177,7 +172,6 @@ class BackupService:
         self, request: pb2.EndInstantRequest, deadline: float, _author: Author | None = None
     ) -> pb2.EndInstantResponse:
         check_instant(request.instant)
-        self._enabled_topology()
         await self._coordinator.end(request.instant, deadline)
         return pb2.EndInstantResponse()
 
@@ -192,14 +186,12 @@ class BackupService:
                 f"a backup has a time, a name of at most {NAME_CHARACTERS_MAX} printable characters, and numbers up to "
                 f"{NUMBER_MAX}"
             )
-        self._enabled_topology()
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(last_backup=backup))
         return pb2.RecordBackupResponse()
 
     async def end_journal(
         self, request: pb2.EndJournalRequest, deadline: float, _author: Author | None = None
     ) -> pb2.EndJournalResponse:
-        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
         command = BackupCommand(instant=check_instant(request.journal), end_journal=True)
         await self._coordinator.log_everywhere(command, deadline)
         return pb2.EndJournalResponse()
@@ -211,15 +203,11 @@ class BackupService:
         is_named = slot.name not in ("", UNNAMED_SLOT)
         if is_named and not is_valid_slot(slot):
             raise invalid(f"{SLOT_RULE}, and it has a journal of {INSTANT_BYTES} bytes unless it is removed")
-        if self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).feature_level >= SLOTS_LEVEL and is_named:
-            command = BackupCommand(slot=slot)
-        else:
-            command = BackupCommand(last_point_ms=request.created_ms)  # the unnamed slot
+        command = BackupCommand(slot=slot) if is_named else BackupCommand(last_point_ms=request.created_ms)
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, command)
         return pb2.RecordPointResponse()
 
     async def get_mode(self, request: pb2.GetModeRequest, deadline: float) -> pb2.GetModeResponse:
-        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
         asked = BackupRequest(group=SYSTEM_GROUP)
         if request.HasField("wants_whole_point_ms"):
             asked.wants_whole_point_ms = request.wants_whole_point_ms
@@ -233,11 +221,11 @@ class BackupService:
     async def change_mode(
         self, request: pb2.ChangeModeRequest, deadline: float, _author: Author | None = None
     ) -> pb2.ChangeModeResponse:
-        await self.modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL), deadline)
+        await self.modes.change(request.mode, self._context.topology_store.topology, deadline)
         return pb2.ChangeModeResponse()
 
     async def advance_standby(self, request: pb2.AdvanceStandbyRequest, deadline: float) -> pb2.AdvanceStandbyResponse:
-        topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        topology = self._context.topology_store.topology
         return pb2.AdvanceStandbyResponse(lasting_keys=await self.modes.advance(request.mode, topology, deadline))
 
     async def prepare_restore(
@@ -258,7 +246,7 @@ class BackupService:
             raise invalid(f"a backup has a revision of at most {NUMBER_MAX} for each of its partitions")
         if len(request.restore_id) != RESTORE_ID_BYTES:
             raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
-        has_same_partitions = len(revisions) == self._enabled_topology().partitions
+        has_same_partitions = len(revisions) == self._context.topology_store.topology.partitions
         if check_indexes is not None and not await has_unfinished_restore(self._gateway, deadline):
             check_indexes(await self._read_catalog(deadline))
 
@@ -279,17 +267,10 @@ class BackupService:
         check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.RestoreRecordsResponse:
         """Write a batch of records. `check_indexes` can refuse the dry run with which a restore begins."""
-        topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.standby_step else BACKUPS_LEVEL)
+        topology = self._context.topology_store.topology
         if request.check_only and check_indexes is not None:
             check_indexes(await self._read_catalog(deadline))
         return await self._restoring.restore(request, topology, user, deadline)
-
-    def _enabled_topology(self, level: int = BACKUPS_LEVEL) -> Topology:
-        """The current topology. Raises Unsupported if its feature level is below `level`."""
-        topology = self._context.topology_store.topology
-        if topology.feature_level < level:
-            raise not_enabled(level, topology.feature_level)
-        return topology
 
 
 class ClusterModes:
@@ -313,7 +294,7 @@ class ClusterModes:
         mode = GroupMode.FromString(wanted.SerializeToString())
         # The system group stores a standby's whole position, and each partition only the brief one.
         brief, mode.brief_position = mode.brief_position, b""
-        mode.stops_expiry &= mode.kind == GroupMode.KIND_STANDBY and topology.feature_level >= SLOTS_LEVEL
+        mode.stops_expiry &= mode.kind == GroupMode.KIND_STANDBY
         if not is_valid_mode(mode) or len(mode.request_id) != REQUEST_BYTES or len(brief) > BRIEF_POSITION_BYTES_MAX:
             raise InvalidRequest(
                 Reason.ARGUMENT_INVALID,
@@ -321,7 +302,7 @@ class ClusterModes:
                 f"bytes, a brief one of at most {BRIEF_POSITION_BYTES_MAX}, and numbers up to {NUMBER_MAX}",
             )
         _, committed = await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(mode=mode))
-        # A repetition may meet another feature level than the attempt that was committed.
+        # The repeated change may have been stored before feature level 4, without this flag.
         mode.stops_expiry = mode_in(committed).stops_expiry
         if mode_in(committed) != ClusterMode.FromString(mode.SerializeToString()):
             raise mode_changed()

@@ -19,20 +19,19 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
+from ...api._internal.documents.edits import ZoneBudget, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id, is_drawn
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, NO_ANCHOR, command_id, is_drawn
 from ...api._internal.wire.status import as_repeatable, to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions
+from ...ring.access import Permissions, owner_of
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..router.anchors import (
     anchor_to_use,
-    can_find_anchor,
     first_attempts_in_slices,
     first_attempts_ms,
     lacks_anchor,
@@ -48,7 +47,7 @@ from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
 from ..runtime.waves import run_in_waves
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
 from ..statemachine.encoding import Verdict
-from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.levels import check_enabled
 from ..statemachine.operations import Command, key_of
 from ..transactions.mutations import (
     MUTATIONS,
@@ -175,7 +174,7 @@ class BatchInProgress:
         self._topology = topology
         self._limits = limits
         self._user = user
-        self._owner = owner_at(topology().feature_level, user)
+        self._owner = owner_of(user)
         self._deadline = deadline
         self._results: list[kv_pb2.OperationResult] = []
         self._is_large = False
@@ -305,13 +304,11 @@ class BatchInProgress:
         """Check a mutation and add it to its command. Returns the extra work of a heavy one. Raises RingholdError."""
         if getattr(asked, "return_previous", False):
             raise previous_not_allowed()
-        if type(asked) is kv_pb2.PatchRequest:
-            fit_to_level(asked.edits, topology.feature_level)
-            if asked.edits.fields:
-                self._zones = self._zones or ZoneBudget()
-                self._zones.spend(zoned_operands(asked.edits))
+        if type(asked) is kv_pb2.PatchRequest and asked.edits.fields:
+            self._zones = self._zones or ZoneBudget()
+            self._zones.spend(zoned_operands(asked.edits))
         encoded = operation_of(asked, self._limits)
-        check_enabled(encoded, topology.feature_level)
+        check_enabled(encoded, topology.effective_level)
         work = 0
         if type(asked) is kv_pb2.PatchRequest:
             if asked.return_record:
@@ -441,8 +438,7 @@ class BatchInProgress:
         """
         if writes.is_ordered or any(each.request_id != each.given_id for each in writes.commands):
             return False
-        level = self._topology().feature_level
-        return all(can_find_anchor(each.anchor, self._owner, level) for each in writes.commands if each.lacks_anchor)
+        return all(each.anchor == NO_ANCHOR for each in writes.commands if each.lacks_anchor)
 
     async def _with_anchors(self, writes: PartitionWrites) -> list[PartitionWrites]:
         """Prepare the commands of a partition that lack anchors. Returns the partition, unless all have ended."""

@@ -236,7 +236,7 @@ class LeaderService:
                 if isinstance(command, RingholdError):
                     raise command
                 outcome = self._proposals.propose_request(group, command, encoded, predecessor, timeout_s)
-                if in_order and (predecessor is not None or self._proposals.may_defer(group, command)):
+                if in_order:
                     predecessor = command
             except NOT_APPENDED as error:
                 outcome = asyncio.get_running_loop().create_future()

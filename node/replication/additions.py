@@ -95,8 +95,6 @@ class Preparer:
         self._propose = propose
         self.full_quotas: FullQuotas | None = None
         """None while no quota is used up. admin/quota_sums.py keeps it current."""
-        self.has_precise_conflicts = False
-        """Whether the cluster has PRECISE_CONFLICTS_LEVEL."""
 
     def prepare(
         self,
@@ -163,7 +161,7 @@ class Preparer:
     def _command_level_additions(self, command: ParsedCommand, after: Command | ParsedCommand | None) -> list[Addition]:
         """The additions that belong to no single operation."""
         additions: list[Addition] = []
-        if self.has_precise_conflicts and compares_ranges(command.operations):
+        if compares_ranges(command.operations):
             additions.append((command.operation_count, PRECISE_CONFLICTS, b""))
         if after is not None:
             named = Command(after.request_id, after.anchor_ms, owner=after.owner)

@@ -126,12 +126,6 @@ class Applier:
         self.backlog = Backlog(self.state_machines)
         self.usage_counters = UsageCounters(engine, self.state_machines)
         self.entry_observers: dict[int, list[EntryObserver]] = {}
-        self.may_divide_entries = False
-        """Whether a state machine may pause within an entry. Releases without feature level 2 can't continue there."""
-        self.may_divide_ranges = False
-        """Whether it may pause within a DELETE_RANGE, which needs feature level 3 for the same reason."""
-        self.may_postpone = False
-        """Whether index rows may be written after their records (statemachine/index_rows.py)."""
 
     # Applying
 
@@ -217,7 +211,7 @@ class Applier:
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)
 
     def _staged(self, batch: WriteBatch) -> StagedBatch:
-        """Wrap the batch for the state machines, with the ways to put off work that the feature level allows.
+        """Wrap the batch for the state machines, with the two ways to put off work.
 
         * To *pause* (or *divide* an entry) is to stop between two operations, and run the others in a later slice.
         * To *postpone* is to write a record now and its index rows later, which helps where a command can't pause.
@@ -225,11 +219,8 @@ class Applier:
           merely crosses the limit of the slice is then still written whole.
         """
         staged = StagedBatch(self._engine, batch)
-        staged.may_pause_ranges = self.may_divide_ranges
-        if self.may_divide_entries:
-            staged.pause_at_work = self.config.work_max
-        if self.may_postpone:
-            staged.postpone_at_work = 2 * self.config.work_max
+        staged.pause_at_work = self.config.work_max
+        staged.postpone_at_work = 2 * self.config.work_max
         return staged
 
     def _notify_observers(self, group: int, staged: StagedBatch) -> None:

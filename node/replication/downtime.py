@@ -17,7 +17,6 @@ from .pending import PendingCommand
 WALL_CLOCK_KEY = CLOCKS_KEY + b".wall"
 """With this prefix, a scrub discards the row if it is damaged."""
 LAG_KEY = WALL_CLOCK_KEY + b".lag"
-"""The lag has a row of its own, so that release 0.6.0 can still read the row of the wall clock."""
 
 WALL_TIME_BYTES = 8  # a row begins with its milliseconds, big-endian; in that of the wall clock, the readings follow
 CHECK_INTERVAL_S = 0.5

@@ -41,8 +41,7 @@ TIME_INTERVAL_S = 0.5
 IDLE_MS_MIN = 100
 """The log time of groups with TTLs is made durable in the first tick after this interval, usually by log_clocks.py.
 
-A group logs it instead, unless it has done so just now, if due records can't be removed yet: the entry hides them. So
-does every group with a TTL while the feature level has no clock readings.
+A group logs it instead, unless it has done so just now, if due records can't be removed yet: the entry hides them.
 """
 
 
@@ -54,8 +53,6 @@ class RecordExpiry:
         self._replicas = replica_set.replicas
         self._state_machines = replica_set.state_machines
         self._proposals = proposals
-        self.must_log_time = True
-        """Whether a successor may be unable to use clock readings."""
         self.round_at: float | None = None
         """When the next round needs a tick. None if nothing was due: then each tick has a round."""
         self._ticked_at = self._time_entries_at = -inf
@@ -77,7 +74,7 @@ class RecordExpiry:
         if logs_time := now >= self._time_entries_at:
             self._time_entries_at = now + TIME_INTERVAL_S
             self._advance_followers()
-        due = self._due_groups(now, includes_all=logs_time and self.must_log_time)
+        due = self._due_groups(now)
         busy = set(self._pending.values())
         self._credit = allowed = min(self._credit, KEYS_PER_ROUND_MAX)
         for group, machine in due:
@@ -99,14 +96,14 @@ class RecordExpiry:
         else:
             self.round_at = now + ROUND_INTERVAL_S
 
-    def _due_groups(self, now: float, *, includes_all: bool) -> list[tuple[int, RecordStateMachine]]:
+    def _due_groups(self, now: float) -> list[tuple[int, RecordStateMachine]]:
         """The led groups with due records, in their turn. Also collects the credit for new TTLs."""
         led = [group for group, replica in self._replicas.items() if replica.leader_state is not None]
         due = []
         for group, machine in expiring(self._state_machines, led):
             replica, index = self._replicas[group], machine.expiry_index
             self._credit += index.take_attached()  # each TTL that was set pays for one removal
-            is_due = includes_all or index.due_keys(self._engine, replica.log_time_ms(now), 1)
+            is_due = index.due_keys(self._engine, replica.log_time_ms(now), 1)
             if is_due and replica.has_applied_current_term:
                 due.append((group, machine))
         return sorted(due, key=lambda each: self._last_command.get(each[0], 0))

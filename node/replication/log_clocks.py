@@ -25,8 +25,6 @@ HEARTBEATS_PER_READING = 2
 
 class LogClocks:
     def __init__(self, *, replica_set: ReplicaSet, support: Support, write_loop: WriteLoop) -> None:
-        self.is_enabled = False
-        """Whether the feature level allows clock readings. Until then, expiry.py logs the time."""
         self._replica_set = replica_set
         self._replicas = replica_set.replicas
         self._support = support
@@ -62,7 +60,7 @@ class LogClocks:
             )
 
     def tick(self, now: float) -> None:
-        if now < self._store_at or not self.is_enabled:
+        if now < self._store_at:
             return
         self._store_at = now + TIME_INTERVAL_S
         machines = expiring(self._replica_set.state_machines, self._replicas)

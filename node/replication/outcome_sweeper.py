@@ -40,8 +40,6 @@ class OutcomeSweeper:
     def __init__(
         self, *, replica_set: ReplicaSet, proposals: Proposals, publish: Callable[[OutcomeTableNearlyFull], None]
     ) -> None:
-        self.is_enabled = False
-        """Whether the feature level allows sweeps."""
         self._replica_set = replica_set
         self._proposals = proposals
         self._publish = publish
@@ -62,7 +60,7 @@ class OutcomeSweeper:
         self._checked_at = now
         machines = self._led_with_outcomes()
         self._report_nearly_full(machines)
-        if not self.is_enabled or self._is_sweeping:
+        if self._is_sweeping:
             return
         in_turn = sorted(machines, key=lambda group: self._swept_at.get(group, -inf))
         group = next((each for each in in_turn if self._needs_sweep(each, machines[each], now)), None)

@@ -55,8 +55,7 @@ from .replicas import ReplicaSet
 from .write_loop import WriteLoop
 
 ANCHOR_AHEAD_MS_MAX = 24 * 3600 * 1000
-"""How far an anchor may be ahead of the log time below feature level 2. The log time falls back if the leader of an
-idle group changes, by up to six hours after one of release 0.1.0."""
+"""How far the anchor of a command without an owner may be ahead of the log time. Nodes make those for themselves."""
 
 SMALL_COMMAND_BYTES_MAX = 512
 """A smaller command has few and short index entries, so it is not parsed only to learn its cost."""
@@ -359,20 +358,6 @@ class Proposals:
 
     # Ordered batches, and requests whose outcome is unknown
 
-    def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
-        """Whether a command that was just proposed may be left without an outcome, while the next one gets one.
-
-        In an ordered batch, the next command must then name it as its predecessor (`after`).
-        """
-        if command.owner is not None:
-            return True  # at the least, it may find the table of outcomes full
-        # A command without an owner comes from a gateway at feature level 1, at which no command may name a
-        # predecessor. Each of the following shows that the cluster has a higher level by now.
-        if group in self.preparations.by_group:
-            return True
-        state = self._replica_set.state_machines[group].state
-        return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
-
     def _anchor_of_resolution(self, group: int, command: Command | ParsedCommand) -> int:
         """The anchor that `propose` checks for a *resolution*, a command that `is_resolve`.
 
@@ -397,8 +382,7 @@ def anchor_ahead_ms_max(command: Command | ParsedCommand) -> int:
         # It has `sent_ms` in place of an anchor, and replicas reject it a minute later (statemachine/anchor_notes.py).
         # A time in the future would extend that minute, and also the life of the anchor in an IN_DOUBT error.
         return 0
-    is_from_level_1 = command.owner is None  # from feature level 2 on, every client's command names its user
-    return ANCHOR_AHEAD_MS_MAX if is_from_level_1 else OWNED_ANCHOR_AHEAD_MS_MAX
+    return ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
 
 
 def is_foreground(command: Command | ParsedCommand) -> bool:

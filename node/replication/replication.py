@@ -13,14 +13,6 @@ from math import inf
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
-from ...ring.feature_levels import (
-    CLOCK_READINGS_LEVEL,
-    DIVIDED_ENTRIES_LEVEL,
-    DIVIDED_RANGES_LEVEL,
-    OUTCOME_SWEEPS_LEVEL,
-    POSTPONED_ROWS_LEVEL,
-    PRECISE_CONFLICTS_LEVEL,
-)
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
 from ..raft.catch_up import DELAY_S_MAX, PACED_S
@@ -268,16 +260,6 @@ class Replication:
             may_vote_from=may_vote_from,
             config=replace(self._config.replica, plan_promotion=self.membership_changes.plan_promotion),
         )
-
-    def set_feature_level(self, level: int) -> None:
-        """Set the feature level that all nodes support, and that this node's data directory is pinned to."""
-        self._applier.may_divide_entries = level >= DIVIDED_ENTRIES_LEVEL
-        self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
-        self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
-        self.proposals.preparer.has_precise_conflicts = level >= PRECISE_CONFLICTS_LEVEL
-        self.log_clocks.is_enabled = level >= CLOCK_READINGS_LEVEL
-        self._expiry.must_log_time = level < CLOCK_READINGS_LEVEL
-        self._outcome_sweeper.is_enabled = level >= OUTCOME_SWEEPS_LEVEL
 
     def set_disk_full(self, is_full: bool) -> None:
         """While the disk is full, refuse commands that need space, and refuse leadership."""

@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 
-from ...ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ...ring.topology import Topology
 from ..raft.configuration import VoterChange, is_quorum
 
@@ -56,7 +55,7 @@ class Spread:
         return self._joint_change(member, [node for node in self._surplus_voters if node != member])
 
     def _may_change_alone(self, node: str) -> bool:
-        if self._topology.feature_level < JOINT_CONFIGURATIONS_LEVEL or self._voters_min < TOLERANT_VOTERS_MIN:
+        if self._voters_min < TOLERANT_VOTERS_MIN:
             return True
         return self._is_spread(self._voters ^ {node})  # the voters after the node has joined or left
 

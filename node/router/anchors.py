@@ -2,8 +2,8 @@
 
 The partition keeps that time in a *note* (statemachine/anchor_notes.py). Usually the command itself finds or writes the
 note, in one round of consensus. The gateway must instead learn the anchor beforehand if the request has several steps
-or commands, or if a replica may not know such commands. It then resolves the note's name: resolving an unknown request
-stores the log time, and every repetition returns that time. See docs/internals/network.md.
+or commands. It then resolves the note's name: resolving an unknown request stores the log time, and every repetition
+returns that time. See docs/internals/network.md.
 
 Requests and commands have a single number for the anchor, which means one of five things:
 
@@ -22,7 +22,6 @@ from collections.abc import Sequence
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, NO_ANCHOR, PROVISIONAL_ANCHORS
 from ...api.errors import Reason, RingholdError, error_for
-from ...ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ..runtime.event_loop import next_slice
 from ..statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
@@ -44,11 +43,6 @@ NOTE_WORK = 256
 def lacks_anchor(given: int) -> bool:
     """Whether the anchor in a request is no log time, so that the notes decide."""
     return given in (NO_ANCHOR, ANCHOR_WANTED) or given in PROVISIONAL_ANCHORS
-
-
-def can_find_anchor(given: int, owner: bytes | None, feature_level: int) -> bool:
-    """Whether the only command of a request with this anchor may find the real one itself."""
-    return given == NO_ANCHOR and owner is not None and feature_level >= FINDS_ANCHOR_LEVEL
 
 
 async def sending_time_ms(router: Router, group: int, deadline: float) -> int:

@@ -136,7 +136,7 @@ async def propose_here(router: Router, group: int, commands: Sequence[Command], 
     for command in commands:
         try:
             pending.append(router.proposals.propose_request(group, command, command.encode(), after, timeout_s))
-            after = command if after is not None or router.proposals.may_defer(group, command) else None
+            after = command
         except NOT_APPENDED as error:  # no later command may overtake it
             rejected = [error] * (len(commands) - len(pending))
             break

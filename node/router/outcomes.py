@@ -73,5 +73,5 @@ def check_answered(applied: Applied) -> None:
     """Check that a verdict settles the request. Otherwise raises Overloaded or Unavailable: it can be repeated."""
     check_room(applied)
     if applied.outcome[0] == Verdict.OWNED:
-        message = "the request_id belongs to a user, and this node does not know users or feature level 2"
+        message = "the request_id belongs to a user, and this node does not know any users yet"
         raise error_for(Reason.RULES_OUTDATED, message)

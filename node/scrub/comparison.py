@@ -12,7 +12,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Reply, Request
-from ...ring.feature_levels import REPLICA_COMPARISON_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent
@@ -58,7 +57,6 @@ class ReplicaComparison:
     def __init__(self, *, context: NodeContext, replication: Replication, exchange: Exchange) -> None:
         self._node_id = replication.groups.node_id
         self._replica_set = replication.replica_set
-        self._store = context.topology_store
         self._clock = context.clock
         self._exchange = exchange
         factor = context.settings.timeout_factor
@@ -66,11 +64,6 @@ class ReplicaComparison:
         self.digests = LocalDigests(replication=replication, clock=context.clock, timeout_factor=factor)
         self.differences: list[Difference] = []
         self._has_differences = asyncio.Event()
-
-    @property
-    def is_enabled(self) -> bool:
-        topology = self._store.current
-        return topology is not None and topology.feature_level >= REPLICA_COMPARISON_LEVEL
 
     def peers(self, group: int) -> list[str]:
         """The partition's other voters, beginning with the next one, so that the scrubs of all voters form a ring."""
@@ -91,8 +84,6 @@ class ReplicaComparison:
 
     async def ask(self, peer: str, own: ReplicaDigest, *, is_requested: bool) -> tuple[bool, DigestReply]:
         """Whether a peer has the same records as a sealed digest, and its reply."""
-        if not self.is_enabled:
-            raise NotCompared("the feature level is too low")
         index = await self.digests.wait_for(own, 0)
         start, end = own.bounds
         request = DigestRequest(group=own.group, start=start, end=end, index_min=index, is_requested=is_requested)

@@ -453,7 +453,7 @@ class Scrubber:
         group = compared.group
         if compared.is_complete:
             self._uncompared.pop(group, None)
-        elif compared.failure is not None and self.comparison.is_enabled:
+        elif compared.failure is not None:
             now_ms = self._wall_clock_ms()
             earlier = self._uncompared.get(group)
             self._uncompared[group] = FailedComparisons(earlier.first_at_ms if earlier else now_ms, now_ms)

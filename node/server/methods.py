@@ -168,7 +168,6 @@ METHODS: Final = {method.name: method for method in (
            check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, for_0_11=earlier_clients.patch),
     identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
                         check=rights.needs_for_transaction(OPERATION_CHECKS),
-                        check_without_owners=rights.check_first_key,
                         check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID,
                         for_0_11=earlier_clients.patch),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: node.gateway.resolve,

@@ -74,8 +74,3 @@ def is_valid_mode(mode: GroupMode) -> bool:
 def is_valid_slot(slot: Slot) -> bool:
     has_journal = len(slot.journal) == (INSTANT_BYTES if slot.last_point_ms else 0)
     return is_slot_name(slot.name) and has_journal and slot.last_point_ms <= NUMBER_MAX
-
-
-def is_for_continuous_backup(command: BackupCommand) -> bool:
-    is_for_journal = command.marker.begins_journal or command.marker.HasField("kept_from")
-    return is_for_journal or command.WhichOneof("kind") in ("end_journal", "last_point_ms", "mode")

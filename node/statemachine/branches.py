@@ -47,7 +47,7 @@ READ_BYTES_MAX = 2 * MIB
 """What a transaction may read. Its outcome stores the rows, so that a retry returns the same ones (P3)."""
 
 NAMED_BYTES_MAX = 16 * MIB
-"""The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
+"""The stored records of all parts of a transaction, which is applied without a pause (P12)."""
 NAMES_TOO_MUCH = encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
 
 TOO_MANY_LONG_LISTS = encode_refusal(
@@ -115,7 +115,7 @@ class Branches:
 
     def refusal_of_all(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
         """The effect that refuses a transaction before its comparisons; empty if there is none."""
-        if command.owner is None:  # replicas below feature level 2 know neither refusal
+        if command.owner is None:  # from a log of feature level 1, whose replicas knew neither refusal
             return b""
         operations = command.operations
         sizes: dict[bytes, int] = {}

@@ -55,7 +55,7 @@ from .stored_names import stored_name
 FAILURES_KEPT_MAX = 5
 """The failed records that are listed for each index in each partition."""
 FAILURES_KEPT_UNTIL_BYTES = 2 * MIB
-"""A stored catalog of this size only counts further failures. Those of feature level 2 are always smaller."""
+"""A stored catalog of this size only counts further failures."""
 
 CATALOG_WORK_FACTOR = 2
 """A command reads, checks and writes the whole catalog, so each of its bytes counts as this many more."""

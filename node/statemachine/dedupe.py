@@ -6,10 +6,10 @@ A record outside of the window can therefore be deleted, and younger ones never 
 Resolving a request that has no outcome stores the outcome ABORTED for it. If the request arrives later, it finds this
 outcome and is not applied.
 
-A request belongs to its user, but its attempts may not all say so: one can pass a gateway that does not know feature
-level 2 or the first user yet. So the first outcome under a request_id has a key without the user, where all attempts
-find it. Only if that one names *another* user, a user's outcome gets a private key. An attempt without a user is
-applied only if the first key is free, and after that no attempt gets a private key. So none is applied under both.
+A request belongs to its user, but its attempts may not all say so: one can pass a gateway that does not know the first
+user yet. So the first outcome under a request_id has a key without the user, where all attempts find it. Only if that
+one names *another* user, a user's outcome gets a private key. An attempt without a user is applied only if the first
+key is free, and after that no attempt gets a private key. So none is applied under both.
 
 Each log entry evicts a few more expired records than it adds. That keeps up with steady writes, but leaves the records
 of a burst behind. So the leader also proposes *sweeps* (replication/outcome_sweeper.py), which evict more. The first

@@ -16,18 +16,13 @@ result says whether the filter matches. The conditions follow that, because the 
 
 No command contains the computed form: it takes the place of the other when a wrapped command is parsed.
 
-EDIT needs feature level 3. In a request, `edits` replaces `merge` and `add`, so version 0.2.0 rejects it as empty. The
-client or the gateway resolves a time zone's name to its transitions, so all leaders read it alike. Below level 4 the
-Python client warns of an escaped dot in a path, which leaders of two releases would read differently.
-
-A list with a Decimal, a time or a UUID is sent both as stored and as `converting_operand`. Below level 4 gateways log
-the former, so all attempts have one fingerprint. That also holds while the level is raised: the client omits the latter
-from a call that began below level 4, and a patch by filter keeps the form in its token.
+The client or the gateway resolves a time zone's name to its transitions, so all leaders read it alike. A list with a
+Decimal, a time or a UUID is sent both as stored and as `converting_operand`.
 
 A collection marks its edits as *strict*: the field must exist with the JSON type that the model writes, or a default or
 a conversion could give it a value that the leader does not see. After a refusal, the client edits the loaded object.
-From level 4 it also sends *forms*, which make the leader store what `set` would: null for None, a sum rounded to a
-double, and no default that the model omits.
+It also sends *forms*, which make the leader store what `set` would: null for None, a sum rounded to a double, and no
+default that the model omits.
 """
 
 from collections.abc import Mapping, Sequence

@@ -647,7 +647,7 @@ class RecordStateMachine:
                     self._remove_expired(key, staged)
                 progress.effects += self._evaluate((DELETE, key, b""), staged)
                 progress.range_bytes += len(stored)
-                if staged.may_pause_ranges and staged.must_pause:
+                if staged.must_pause:
                     return False
             start = rows[-1][0] + b"\x00"
         if locked:

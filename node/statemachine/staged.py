@@ -29,7 +29,6 @@ class StagedBatch:
         "changes",
         "cost",
         "is_awaited",
-        "may_pause_ranges",
         "pause_at_work",
         "postpone_at_work",
     )
@@ -38,8 +37,6 @@ class StagedBatch:
         self._reader = reader
         self.pause_at_work = inf
         """When `bytes_read` and the work of `cost` have reached this, an entry is continued in another batch."""
-        self.may_pause_ranges = False
-        """Whether it may do so within a DELETE_RANGE."""
         self.postpone_at_work: float = reader.postpone_at_work if isinstance(reader, StagedBatch) else inf
         """Index rows that would raise the work of `cost` above this are left to later batches (index_rows.py)."""
         self.cost: Cost = reader.cost if isinstance(reader, StagedBatch) else Cost()

@@ -58,7 +58,7 @@ def part_id(attempt: bytes, number: int) -> bytes:
 def encode_positions(positions: Iterable[int]) -> bytes:
     """The positions of a part's operations in their branch, with UTF-8 as the variable-length code.
 
-    A position below 128 takes one byte, as all positions do below LARGE_TRANSACTIONS_LEVEL.
+    A position below 128 takes one byte.
 
     >>> encode_positions([0, 95, 1249]).hex(" ")
     '00 5f d3 a1'

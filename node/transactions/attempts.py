@@ -14,7 +14,6 @@ import msgspec
 from ...api._internal.wire.commands import NO_ANCHOR
 from ...api.errors import Reason, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
-from ...ring.feature_levels import CHECKED_GRANTS_LEVEL
 from ...ring.topology import Topology
 from ..statemachine.operations import Command
 from ..statemachine.steps import encode_positions
@@ -68,7 +67,7 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
         gains_entries |= gains
         if each.group != plan.home:
             add_report(decide, name, each.operations, report)
-            if gains and topology.feature_level >= CHECKED_GRANTS_LEVEL:
+            if gains:
                 add_gained(decide, report)
 
     # The home's keys may be waited for only if they come after all locks that the attempt will hold by then.

@@ -168,14 +168,7 @@ class Coordinator:
         if not anchor_ms:
             anchor_ms = max(1, (await self._router.read(plan.home, (), deadline)).log_time_ms)
         topology = self._topology()
-        parts = AttemptParts(
-            plan=plan,
-            anchor_ms=anchor_ms,
-            router=self._router,
-            rng=self._rng,
-            deadline=deadline,
-            level=topology.feature_level,
-        )
+        parts = AttemptParts(plan=plan, anchor_ms=anchor_ms, router=self._router, rng=self._rng, deadline=deadline)
         self._running[parts.attempt] = parts
         try:
             command = await self._prepare_parts(plan, parts, topology, prepare)

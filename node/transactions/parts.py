@@ -20,7 +20,6 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Report,
     TransactionStep,
 )
-from ...ring.feature_levels import UNSTORED_REPORTS_LEVEL
 from ..replication.pending import Applied, KeysLocked
 from ..router.outcomes import read_outcome
 from ..router.records import unreadable
@@ -53,10 +52,10 @@ class Prepared(NamedTuple):
 
 
 class AttemptParts:
-    """The parts of one attempt. `stepped_at` is when it last made progress, and `level` the feature level."""
+    """The parts of one attempt. `stepped_at` is when it last made progress."""
 
     def __init__(
-        self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float, level: int
+        self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float
     ) -> None:
         self.attempt = rng.randbytes(ATTEMPT_BYTES)
         self.anchor_ms = anchor_ms
@@ -64,7 +63,6 @@ class AttemptParts:
         self._plan = plan
         self._router = router
         self._deadline = deadline
-        self._stores_no_reports = level >= UNSTORED_REPORTS_LEVEL
         self._count = 0
         self._prepares: dict[bytes, tuple[int, Command]] = {}
         """The prepares that are under way or may have been applied, with their groups, by the id of the part."""
@@ -136,7 +134,7 @@ class AttemptParts:
         prepare = step.prepare
         prepare.CopyFrom(preparation.prepare)
         prepare.home, prepare.attempt_anchor_ms, prepare.gateway = plan.home, self.anchor_ms, self._router.node_id
-        prepare.stores_no_report = self._stores_no_reports
+        prepare.stores_no_report = True
         prepare.is_ordered_early = plan.is_ordered_early
         self._count += 1
         command = Command(part_id(self.attempt, self._count), owner=plan.command.owner, step=step)

@@ -2,31 +2,25 @@
 
 from ...api._internal.documents.edits import (
     ZoneBudget,
-    fit_to_level,
     with_resolved_zones,
     work_to_check,
     zoned_operands,
 )
-from ...api._internal.documents.relations import check_relation, is_converting
+from ...api._internal.documents.relations import check_relation
 from ...api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_read, reads_in
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import (
     TRANSACTION_OPERATIONS_MAX,
     check_operation_counts,
-    is_size_enabled,
-    size_not_enabled,
     too_many,
     too_many_bytes,
 )
-from ...api.errors import InvalidRequest, Reason, error_for, format_key
+from ...api.errors import InvalidRequest, Reason, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions
-from ...ring.feature_levels import FILTERS_LEVEL, VALUES_LEVEL
-from ...ring.hashing import partition_of
 from ..router.records import get_response, is_stale, not_found, unreadable
 from ..statemachine.encoding import Outcome
-from ..statemachine.levels import not_enabled
 from ..statemachine.operations import (
     CHECK,
     CHECK_RANGES,
@@ -102,28 +96,6 @@ def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
     return encode_operation(COMPARE_NUMBER, key, bytes([relation.operator]) + operand)
 
 
-def fit_edits_to_level(request: kv_pb2.TransactRequest, limits: Limits, feature_level: int) -> None:
-    """Adapt the edits of all patches to the feature level (`fit_to_level`). Raises InvalidRequest."""
-    if feature_level < VALUES_LEVEL:
-        check_transaction_size(request, limits)  # this loop can't pause
-        for operation in (*request.then, *request.otherwise):
-            fit_to_level(operation.patch.edits, feature_level)
-
-
-def check_operands_enabled(request: kv_pb2.TransactRequest, feature_level: int) -> None:
-    """Raises Unsupported for an operand that only some of the leaders would compare."""
-    if feature_level < FILTERS_LEVEL and any(
-        is_converting(it.relation.operand.encode().strip()) for it in request.when
-    ):
-        raise not_enabled(FILTERS_LEVEL, feature_level)
-
-
-def check_size_enabled(operation_count: int, feature_level: int) -> None:
-    """Raises InvalidRequest while some node may refuse the steps of a transaction for their size."""
-    if not is_size_enabled(operation_count, feature_level):
-        raise size_not_enabled(operation_count)
-
-
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:
     """Raises InvalidRequest unless the transaction fits into one command."""
     count = len(request.when) + len(request.then) + len(request.otherwise)
@@ -162,17 +134,6 @@ def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:
     if kind == "patch" and operation.patch.return_record:
         raise record_not_allowed()
     return operation_of(mutation, limits)
-
-
-def cross_partition(key: bytes, other_key: bytes, partitions: int) -> InvalidRequest:
-    """The error for keys of two partitions at feature level 1."""
-    first, other = partition_of(key, partitions), partition_of(other_key, partitions)
-    return InvalidRequest(
-        Reason.CROSS_PARTITION,
-        f"{format_key(key)} is in partition {first}, but {format_key(other_key)} in {other}. That needs feature level "
-        "2: run `ringhold cluster upgrade`, or give all keys the same hash tag, such as cart/{ann} and order/{ann}",
-        {"partitions": f"{first},{other}"},
-    )
 
 
 def transact_response(

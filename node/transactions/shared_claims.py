@@ -4,7 +4,7 @@ That attempt commits before the commands do. Meanwhile each command keeps its ow
 that they lack their values. See docs/internals/transactions.md.
 
 A command runs alone if an earlier one in the request wants one of its values, if its first attempt has failed, or if it
-must keep its order within its partition. Sharing uses only the steps of feature level 2.
+must keep its order within its partition.
 """
 
 import asyncio

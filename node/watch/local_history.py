@@ -1,13 +1,13 @@
 """Reads the changes of the groups that this node leads, and lets these groups record them (statemachine/history.py)."""
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from ...api.errors import Overloaded, Unavailable
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
-from ...ring.topology import SYSTEM_GROUP, Topology
+from ...ring.topology import SYSTEM_GROUP
 from ..query.leader.local_query import LocalQueries
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
@@ -15,7 +15,7 @@ from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..statemachine.history import HISTORY_KEPT_MS, size_of
-from ..statemachine.operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, OPCODES, Command, encode_operation
+from ..statemachine.operations import KEEP_ELASTIC_HISTORY, Command, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine
@@ -55,9 +55,7 @@ class LocalHistory:
         local_queries: LocalQueries,
         engine: Engine,
         clock: Clock,
-        topology: Callable[[], Topology],
     ) -> None:
-        self._topology = topology
         self._groups = groups
         self._proposals = proposals
         self._replica_set = replica_set
@@ -100,21 +98,17 @@ class LocalHistory:
         assert isinstance(machine, RecordStateMachine)
         return (
             self._kept_ms(group) < HISTORY_KEPT_MS - RENEW_AFTER_MS
-            or (self._keeping_kind() == KEEP_ELASTIC_HISTORY and not machine.state.history_excess_until_ms)
+            or not machine.state.history_excess_until_ms
             or machine.state.history_bytes
             > machine.history.bytes_max(self._groups.log_time_ms(group) - SHRINK_AFTER_MS)
         )
-
-    def _keeping_kind(self) -> int:
-        is_enabled = self._topology().feature_level >= OPCODES[KEEP_ELASTIC_HISTORY].level
-        return KEEP_ELASTIC_HISTORY if is_enabled else KEEP_HISTORY
 
     async def _keep_history(self, group: int) -> None:
         """Log the command that keeps a group's history. If this fails, the next request tries again."""
         if not self._needs_renewal(group):
             return
         log_time_ms = self._groups.log_time_ms(group)
-        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(self._keeping_kind(), b""))
+        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(KEEP_ELASTIC_HISTORY, b""))
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):
                 await self._proposals.propose(group, command.encode(), log_time_ms)

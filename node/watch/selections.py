@@ -13,7 +13,6 @@ from ...api._internal.wire.watch_token import decode_watch_token, token_bytes
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.feature_levels import SELECTION_LEVEL
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition, partition_of_group
 from ..statemachine.history import StoredChange
@@ -113,7 +112,7 @@ def new_watcher(
             raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")
     positions = positions_in(request.token, groups, topology) if request.token else {}
     watcher = Watcher(request.watch_id, selection, request.with_previous, groups, positions, enqueue)
-    if selection.match == "index" and topology.feature_level >= SELECTION_LEVEL:
+    if selection.match == "index":
         watcher.unresolved = request
     elif not fits_token(selection, request.token, topology):
         raise foreign_token()

@@ -20,7 +20,6 @@ from ....api._internal.wire.page_token import query_checksum
 from ....api._internal.wire.positions import QueryCursor, edge_after, position_in, token_of
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...query.execution.key_walk import KeyWalk, WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key, plan_checksum
@@ -29,7 +28,6 @@ from ...query.execution.scatter_gather import ScatterGather
 from ...query.planning.criteria_planning import QueryPlan, check_criteria
 from ...query.planning.planner import Planner
 from ...query.planning.plans import Reading
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import PageLimits
 from ...storage.keyspace import END, Bounds, bounds_from
 from .key_pages import KeyPages, PendingKeys, Recheck
@@ -103,8 +101,6 @@ class FilteredDeletes:
     ) -> queries_pb2.DeleteByCriteriaResponse:
         """Delete one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
         criteria, limits = request.criteria, self._scatter_gather.limits
-        if topology.feature_level < WALKS_LEVEL:
-            raise not_enabled(WALKS_LEVEL, topology.feature_level)
         if not criteria.filter:  # often a variable that was not set
             raise invalid_filter("a delete needs a filter; {} matches all records")
         check_criteria(criteria, topology, limits)

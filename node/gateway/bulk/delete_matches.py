@@ -18,7 +18,6 @@ from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
-from ....ring.feature_levels import SELECTION_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...query.execution.counts import can_move, counts_pages
@@ -28,7 +27,6 @@ from ...query.execution.pipeline import Pipeline
 from ...query.execution.pipeline_types import QueryContext, QuerySelection, plan_checksum
 from ...query.planning.planner import Planner
 from ...query.planning.plans import Plan, Reading
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import QuerySpec, selected_entries
 from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ...storage.keyspace import END, NOTHING
@@ -51,8 +49,6 @@ class MatchDeletes:
         self, request: kv_pb2.DeleteMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> kv_pb2.DeleteMatchesResponse:
         """Delete or count one page. Raises as an index query, and Incomplete if the request should be repeated."""
-        if topology.feature_level < SELECTION_LEVEL:
-            raise not_enabled(SELECTION_LEVEL, topology.feature_level)
         check_whole_index(request.query, request.whole_index)
         if request.key_prefix:
             self._scatter_gather.limits.check_key(request.key_prefix)

@@ -17,12 +17,11 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions
+from ....ring.access import Permissions, owner_of
 from ....ring.topology import Topology, group_of_partition
 from ...query.execution.scan_pages import check_selection, selected_keys
 from ...router.outcomes import applied_outcome
 from ...router.router import Router
-from ...statemachine.levels import owner_at
 from ...statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ...statemachine.query_spec import NO_INDEX
 from ...statemachine.records import RANGE_KEYS_MAX
@@ -74,7 +73,7 @@ class RangeDeletes:
             else RangeDeletePosition(b"", [], 0)
         )
         try:
-            count, cursors = await self._delete(position, bounds, owner_at(topology.feature_level, user), deadline)
+            count, cursors = await self._delete(position, bounds, owner_of(user), deadline)
             added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
             cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
         except (InvalidRequest, DataLoss):

@@ -18,7 +18,7 @@ from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_I
 from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ....api.limits import KIB, MIB, Limits
-from ....ring.access import Permissions
+from ....ring.access import Permissions, owner_of
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...query.execution.key_walk import SweepPosition
@@ -27,7 +27,6 @@ from ...replication.pending import Applied
 from ...router.outcomes import applied_outcome
 from ...statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
 from ...statemachine.entry_conditions import encode_conditions
-from ...statemachine.levels import owner_at
 from ...statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
 from ...statemachine.patches import encode_filtered
 from ...statemachine.query_spec import Edges, PageLimits
@@ -166,7 +165,7 @@ class KeyPages:
         if len(position.keys) > recheck.fitting_keys:  # anybody can make a token (P11)
             raise page_token.invalid_token("the page token has more keys than a page of this query")
         commands = commands_of(position, topology)
-        run = partial(self._run, recheck=recheck, owner=owner_at(topology.feature_level, user), deadline=deadline)
+        run = partial(self._run, recheck=recheck, owner=owner_of(user), deadline=deadline)
         final: list[tuple[bytes, OperationResult]] = []
         singles: list[KeysCommand] = []
         for command, results in zip(commands, await run(commands), strict=True):

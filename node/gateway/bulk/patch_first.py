@@ -17,7 +17,6 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
 
-from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
 from ....api._internal.wire.commands import NO_ANCHOR
 from ....api._internal.wire.hash_tags import home_key_of
@@ -25,7 +24,7 @@ from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdErro
 from ....api.limits import KIB, MIB, Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
-from ....ring.access import Permissions
+from ....ring.access import Permissions, owner_of
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology
 from ...query.planning.criteria_planning import check_criteria
@@ -35,9 +34,7 @@ from ...router.disk_trials import check_disks
 from ...router.outcomes import applied_outcome
 from ...router.records import fill_record, header_of, unreadable
 from ...statemachine.encoding import decode_row
-from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import (
-    NOTE,
     READ,
     Command,
     Condition,
@@ -215,11 +212,11 @@ class FirstCall(NamedTuple):
         """A digest that is equal for the calls that may share a read."""
         request = self.request
         query = PatchFirstRequest(criteria=request.criteria, order_by=request.order_by, skip_locked=request.skip_locked)
-        return xxh3_128_digest(query.SerializeToString(deterministic=True)) + (self.owner or b"")
+        return xxh3_128_digest(query.SerializeToString(deterministic=True)) + self.owner
 
     @property
-    def owner(self) -> bytes | None:
-        return owner_at(self.topology.feature_level, self.user)
+    def owner(self) -> bytes:
+        return owner_of(self.user)
 
 
 class FirstPatches:
@@ -265,13 +262,11 @@ class FirstPatches:
         self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> FirstCall:
         criteria, limits = request.criteria, self._limits
-        check_enabled(encode_operation(NOTE, b"any"), topology.feature_level)  # raises below the level of notes
         if not criteria.filter:  # often a variable that was not set
             raise invalid_filter("a patch needs a filter; {} matches all records")
         check_criteria(criteria, topology, limits)
         limits.check_request_id(request.request_id)
         checked_ttl(request.edits.new_ttl_ms)
-        fit_to_level(request.edits, topology.feature_level)
         wanted = parse_filter(criteria.filter)
         operand = requested_edits(request.edits, limits, filter_text=wanted.text)
         return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user, [])

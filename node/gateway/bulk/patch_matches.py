@@ -13,7 +13,6 @@ from typing import Annotated
 import msgspec
 from xxhash import xxh3_128_digest
 
-from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.wire import page_token
 from ....api._internal.wire.commands import REQUEST_ID_BYTES
@@ -21,8 +20,7 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import queries_pb2
-from ....ring.access import Permissions
-from ....ring.feature_levels import VALUES_LEVEL
+from ....ring.access import Permissions, owner_of
 from ....ring.topology import Topology
 from ...query.execution.key_walk import WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key
@@ -31,7 +29,6 @@ from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
 from ...router.outcomes import applied_outcome, read_outcome
 from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
-from ...statemachine.levels import check_enabled, owner_at
 from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
 from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
 from ..patch_names import names_refusal
@@ -67,13 +64,7 @@ class MatchPatches:
         """Patch one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
         criteria, limits = request.criteria, self._scatter_gather.limits
         check_criteria(criteria, topology, limits)
-        fit_to_level(request.edits, topology.feature_level)
         recheck, checksum = self._identified(request, topology, user)
-        if request.page_token and not page_token.belongs_to(request.page_token, checksum):
-            # A run that has begun before the level was raised keeps its edits, so that its pages can be repeated.
-            fit_to_level(request.edits, VALUES_LEVEL - 1)
-            recheck, checksum = self._identified(request, topology, user)
-        check_enabled(encode_operation(recheck.kind, b"any", recheck.operand), topology.feature_level)
         # The first page changes nothing, and a run that any gateway has accepted must be able to end.
         if not request.page_token and (refusal := await names_refusal([request.edits])):
             raise refusal
@@ -82,7 +73,7 @@ class MatchPatches:
         if request.page_token:
             page = self._decode(request, checksum)
             if page.turn is not None:
-                turn = await self._claim(page, asked_groups(criteria, topology)[0], topology, deadline, user)
+                turn = await self._claim(page, asked_groups(criteria, topology)[0], deadline, user)
                 await self._patch(request, page.pending, recheck, response, topology, deadline, user)
             if (position := page.following) is None:
                 return response
@@ -110,7 +101,7 @@ class MatchPatches:
         operand = self._recheck(request, wanted.identity).operand if wanted.has_pattern else recheck.operand
         identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, operand, b"%d" % topology.partitions]
         # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
-        identity.append(b"" if user is None else user.user.encode())
+        identity.append(owner_of(user))
         kind = "count" if request.dry_run else "patch"
         return recheck, page_token.query_checksum("", kind, identity, descending=False)
 
@@ -138,9 +129,7 @@ class MatchPatches:
             raise page_token.damaged_token()
         return page
 
-    async def _claim(
-        self, page: PatchPage, group: int, topology: Topology, deadline: float, user: Permissions | None
-    ) -> PageClaim:
+    async def _claim(self, page: PatchPage, group: int, deadline: float, user: Permissions | None) -> PageClaim:
         """Make this token the only one for its page, and return the turn of the next. Raises InvalidRequest.
 
         Each repetition of a page makes another token for the next. If two of these were used, both could have a key.
@@ -148,7 +137,7 @@ class MatchPatches:
         """
         assert page.turn is not None
         operation = encode_operation(CHECK, xxh3_128_digest(msgspec.msgpack.encode(page)))
-        owner = owner_at(topology.feature_level, user)
+        owner = owner_of(user)
         command = Command(page.turn.request_id, page.turn.anchor_ms, operation, 1, owner=owner)
         try:
             (applied,) = await self._pages.submit([(group, command)], deadline)

@@ -14,9 +14,7 @@ from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
-from ...statemachine.levels import check_notation_enabled, not_enabled
 from ...statemachine.query_spec import AggregateSpec
 from ..large_queries import QueryWeight
 from ..planning.criteria_planning import QueryPlan, check_criteria
@@ -57,9 +55,6 @@ class Aggregates:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
-        check_notation_enabled(aggregation, topology.feature_level)
-        if aggregation.refuse_if is not None and topology.feature_level < VALUES_LEVEL:
-            raise not_enabled(VALUES_LEVEL, topology.feature_level)
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)

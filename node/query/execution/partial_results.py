@@ -3,10 +3,9 @@
 The protocol calls such a partial result a *share*. This node asks no other node and retries nothing. If a partition is
 in no share, the client asks a gateway for the page. See docs/internals/query-execution.md.
 
-A client asks for shares once a gateway has offered them, which needs feature level 2, or 4 for `query`. There are none
-for stale or partial pages, in-memory sorts, offsets, other routes, segments, explanations, counts by value, or counts
-that scan with a filter. For other counts, the client adds up the partitions until the first incomplete one, and a
-gateway continues from there.
+A client asks for shares once a gateway has offered them. There are none for stale or partial pages, in-memory sorts,
+offsets, other routes, segments, explanations, counts by value, or counts that scan with a filter. For other counts, the
+client adds up the partitions until the first incomplete one, and a gateway continues from there.
 
 The client gives its first attempt at most a third of the call's time, to leave time for a gateway. After a missing or
 duplicated partition it uses gateways until it has a new topology, and after an unreachable leader until that node
@@ -20,7 +19,6 @@ from ....api._internal.wire.merge import Page
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
-from ....ring.feature_levels import SHARES_LEVEL
 from ....ring.topology import Topology, partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
@@ -52,7 +50,6 @@ def offers_shares(
     request: PageRequest | queries_pb2.QueryRequest,
     topology: Topology,
     user: Permissions | None,
-    level: int = SHARES_LEVEL,
 ) -> bool:
     """Whether the caller may ask for shares. Raises InvalidRequest if it has asked for one that it can't have.
 
@@ -60,7 +57,7 @@ def offers_shares(
     once on each node.
     """
     is_free = user is None or (user.allows(Right.READ) and not user.requests_per_s_max)
-    is_offered = is_free and request.stored_format > 0 and topology.feature_level >= level
+    is_offered = is_free and request.stored_format > 0
     if request.shares and (is_stale(request.consistency) or not is_offered or not has_shares(request)):
         raise InvalidRequest(Reason.QUERY_INVALID, "there are no shares of this page: ask without `shares`")
     return is_offered

@@ -24,13 +24,12 @@ from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
-from ....ring.feature_levels import FILTERS_LEVEL, GAPLESS_INDEXES_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
+from ....ring.feature_levels import GAPLESS_INDEXES_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...reading.queries import RANGES_MAX
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
-from ...statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 from ...statemachine.query_spec import (
     NO_INDEX,
     IndexBranch,
@@ -575,12 +574,8 @@ def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequen
 
 
 def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: Limits) -> Filter:
-    """Returns the parsed filter. Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
-    if topology.feature_level < FILTERS_LEVEL:
-        raise not_enabled(FILTERS_LEVEL, topology.feature_level)
+    """Returns the parsed filter. Raises InvalidRequest."""
     parsed = parse_filter(criteria.filter or "{}")
-    check_notation_enabled(parsed, topology.feature_level)
-    check_length_enabled(parsed, topology.feature_level)
     if len(criteria.prefix) > limits.key_bytes_max:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
     if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:

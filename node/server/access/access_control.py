@@ -13,8 +13,6 @@ from ....api.limits import KIB
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ....ring.access import AccessRules
-from ....ring.feature_levels import OWNER_LEVEL
-from ....ring.topology import FEATURE_LEVEL
 from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
@@ -60,9 +58,7 @@ class AccessControl:
         audit: EventLog,
         clock: Clock,
         trust: Trust,
-        feature_level: Callable[[], int] = lambda: FEATURE_LEVEL,
     ) -> None:
-        self._feature_level = feature_level
         self._are_rules_current = are_rules_current
         self._rules = rules
         self.rate_limits = RateLimits(rules=rules, clock=clock)
@@ -107,8 +103,6 @@ class AccessControl:
         if (permissions := caller.permissions) is not None:
             try:
                 method.check(permissions, request)
-                if method.check_without_owners is not None and self._feature_level() < OWNER_LEVEL:
-                    method.check_without_owners(permissions, request)
             except AccessDenied as error:
                 self._mark_if_outdated(error)
                 self._log_refusal(method, permissions.user, caller, error)

@@ -10,7 +10,6 @@ from typing import Any, TypeAlias
 
 from ....api._internal.indexes.selections import requested_definition
 from ....api._internal.wire.read_tokens import decode_read_token
-from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ....ring.access import Permissions, Right
@@ -31,8 +30,6 @@ class AccessPolicy:
     name: str
     _: KW_ONLY
     check: Check
-    check_without_owners: Check | None = None
-    """A further check below the feature level at which stored outcomes have owners."""
     operation_checks: Mapping[str, Check] | None = None
     """The check of each kind of operation in a batch. See `AccessControl.run_batch`."""
     mutates: bool = False
@@ -187,12 +184,6 @@ def check_read_token(permissions: Permissions, token: bytes) -> None:
     if read.index:
         require(permissions, Right.QUERY, public_name(read.index).encode())
         require(permissions, Right.READ, read.index_prefix)
-
-
-def check_first_key(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
-    """Require write permission even to read: an outcome without an owner could take the ids and room of writers."""
-    for key in keys_of_transaction(request)[:1]:
-        require(permissions, Right.WRITE, key)
 
 
 def denial_of(

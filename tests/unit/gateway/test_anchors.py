@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from dataclasses import replace
 
 import pytest
 from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults, small_cluster
@@ -13,7 +12,6 @@ from ringhold.api.errors import InDoubt, InvalidRequest, Reason, TimedOut, Unava
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.states import LogClock
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -51,9 +49,10 @@ async def patch(gateway, increment, _other, deadline):
     return json.loads(await gateway.get_value(increment["key"], deadline))["n"]
 
 
-def lag_behind(cluster, node_id):
-    """Let a gateway believe that replicas cannot find anchors yet."""
-    cluster.nodes[node_id].gateway._topology = lambda: replace(cluster.topology, feature_level=FINDS_ANCHOR_LEVEL - 1)
+def learn_anchors_first(cluster, node_id):
+    """Let a gateway write the note of a single command itself, as it does for a request of several steps."""
+    gateway = cluster.nodes[node_id].gateway
+    gateway._anchor = gateway._learn_anchor
 
 
 @pytest.fixture
@@ -68,13 +67,13 @@ def skipped_ms(monkeypatch):
 @pytest.mark.parametrize(
     "send", [single, patch, batch_with_id, batch_with_own_ids, transaction, transaction_in_one_partition]
 )
-@pytest.mark.parametrize(("first_ms", "lagging"), [(0, "a"), (280_000, "b"), (280_000, "")])
+@pytest.mark.parametrize(("first_ms", "learning"), [(0, "a"), (280_000, "b"), (280_000, "")])
 @virtual_time
-async def test_repetitions_have_the_first_outcome(skipped_ms, send, first_ms, lagging):
-    """Minutes and periods turn between them, and gateways know different levels. Much later, the id is free again."""
+async def test_repetitions_have_the_first_outcome(skipped_ms, send, first_ms, learning):
+    """Minutes and periods turn between them, and gateways anchor them differently. Much later, the id is free again."""
     async with small_cluster(violates="was applied .* and again") as cluster:
-        for node_id in lagging:
-            lag_behind(cluster, node_id)
+        for node_id in learning:
+            learn_anchors_first(cluster, node_id)
         increment = {"key": cluster.key_at("b"), "delta": 1}
         gateways = [cluster.nodes[name].gateway for name in "ab"]
         numbers = []
@@ -94,7 +93,7 @@ async def test_a_period_ends_during_the_first_attempt(skipped_ms, monkeypatch):
         increment = {"key": cluster.key_at("b"), "delta": 1}
         gateway = cluster.nodes["a"].gateway
         read = gateway.router.read
-        lag_behind(cluster, "a")
+        learn_anchors_first(cluster, "a")
 
         async def slow_read(*arguments):
             answer = await read(*arguments)

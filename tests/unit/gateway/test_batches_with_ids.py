@@ -1,7 +1,6 @@
 """The commands of a batch with an ID go on together, and neither a slow partition nor a repetition disturbs that."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from support.small_cluster import PARTITIONS, REPLY_LOST, REQUEST_LOST, small_cluster
@@ -12,12 +11,9 @@ from ringhold.api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_CO
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.transactions import claiming_writes
-from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long
-
-both_levels = pytest.mark.parametrize("level", [FINDS_ANCHOR_LEVEL - 1, FINDS_ANCHOR_LEVEL])
 
 
 def users(keys):
@@ -35,10 +31,9 @@ def long_keys(cluster, node_id):
     return [b"{%b}%d" % (tag, number) for number in range(MUTATIONS_PER_COMMAND_MAX + 1)]
 
 
-@both_levels
 @pytest.mark.parametrize(("per_command", "rounds"), [(MUTATIONS_PER_COMMAND_MAX, 1), (10, 2)])
 @virtual_time
-async def test_all_partitions_share_their_claims(level, per_command, rounds, monkeypatch):
+async def test_all_partitions_share_their_claims(per_command, rounds, monkeypatch):
     """The gateway knows no log time of most. If they have several commands, the followers share a second attempt."""
     for module in ("api._internal.wire.commands", "node.gateway.batches"):
         monkeypatch.setattr(f"ringhold.{module}.MUTATIONS_PER_COMMAND_MAX", per_command)
@@ -51,7 +46,6 @@ async def test_all_partitions_share_their_claims(level, per_command, rounds, mon
 
     monkeypatch.setattr(claiming_writes.ClaimingWrites, "_run_together", counting)
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         await declare(cluster)
         operations = users(b"user/%d" % number for number in range(20 * PARTITIONS))
         versions = [each.set.version for each in await send(cluster, operations)]
@@ -59,11 +53,9 @@ async def test_all_partitions_share_their_claims(level, per_command, rounds, mon
         assert [each.set.version for each in await send(cluster, operations, through="b")] == versions
 
 
-@both_levels
 @virtual_time
-async def test_a_partition_that_does_not_answer_fails_no_other(level):
+async def test_a_partition_that_does_not_answer_fails_no_other():
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         cluster.hang("c", REQUEST_LOST)
         keys = [*long_keys(cluster, "a"), *long_keys(cluster, "b"), cluster.key_at("c")]
         *healthy, lost = await send(cluster, users(keys))
@@ -71,11 +63,9 @@ async def test_a_partition_that_does_not_answer_fails_no_other(level):
         assert lost.error.reason == Reason.NO_QUORUM
 
 
-@both_levels
 @virtual_time
-async def test_followers_do_not_run_under_the_id_of_another_batch(level):
+async def test_followers_do_not_run_under_the_id_of_another_batch():
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         reused, fresh = long_keys(cluster, "b"), long_keys(cluster, "c")
         assert partition_of(reused[0], PARTITIONS) != partition_of(fresh[0], PARTITIONS)
         await send(cluster, users(reused[:1]))

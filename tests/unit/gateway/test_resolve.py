@@ -1,6 +1,5 @@
 """`Resolve` determines the outcome of a request, and this outcome never changes (P3)."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -12,7 +11,6 @@ from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
 from ringhold.node.replication.pending import Applied
-from ringhold.node.replication.proposals import ANCHOR_AHEAD_MS_MAX
 from ringhold.node.router.outcomes import check_answered
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
@@ -108,14 +106,13 @@ async def test_aborted_request_stays_aborted_under_the_next_leader() -> None:
         assert caught.value.reason == "REQUEST_ABORTED"
 
 
-@pytest.mark.parametrize(("level", "ahead_ms"), [(1, ANCHOR_AHEAD_MS_MAX), (2, OWNED_ANCHOR_AHEAD_MS_MAX)])
 @pytest.mark.parametrize("owner", ["a", "b"])
 @virtual_time
-async def test_anchor_far_in_the_future_is_invalid(owner: str, level: int, ahead_ms: int) -> None:
+async def test_anchor_far_in_the_future_is_invalid(owner: str) -> None:
     """Its record would be kept until then. An anchor slightly in the future is normal after a change of the leader."""
+    ahead_ms = OWNED_ANCHOR_AHEAD_MS_MAX
     assert ahead_ms >= 2 * TIME_ENTRY_INTERVAL_S * 1000
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         key = cluster.key_at(owner)
         now = log_time_ms(cluster, owner, key)
         assert (await resolve(cluster, key, now + ahead_ms)).outcome == kv_pb2.REQUEST_OUTCOME_ABORTED

@@ -14,10 +14,9 @@ from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.room import GROWTH_FACTOR, ReportedSpace
 from ringhold.node.rebalance.steps import Placement
 from ringhold.node.rebalance.witness import COUNTED_S_MAX, Sighting, Spell, next_spells
-from ringhold.node.statemachine.topology import encode_change
 from ringhold.ring import changes
 from ringhold.ring.placement import initial_topology
-from ringhold.ring.topology import FEATURE_LEVEL, InvalidTopology, NodeState, Topology
+from ringhold.ring.topology import FEATURE_LEVEL, NodeState, Topology
 
 DUE = 600
 GROUP_BYTES = 1_000
@@ -331,17 +330,6 @@ def test_another_change_counts_on_a_vacated_node_only_if_it_must(nodes: str, cha
     assert after.node("a").state is state
     assert {len({after.node(each).host for each in ids}) for ids in after.targets} == {after.replication_factor}
     assert len(after.system_voters) == 3
-
-
-def test_releases_below_level_3_never_see_healing() -> None:
-    """They reject a topology or a change with an unknown field."""
-    old = initial_topology("demo", "c1", 4, 3, [node_record(each) for each in "abcd"], feature_level=2)
-    raised = changes.with_feature_level(old, 3)
-    assert b"healing" not in raised.to_json() + encode_change(changes.TopologyChange.between(old, raised))
-    with pytest.raises(InvalidTopology, match="feature level 3"):
-        changes.with_heal_after(old, DUE)
-    with pytest.raises(InvalidTopology, match="feature level 3"):
-        changes.vacate(old, ["a"])
 
 
 SILENT = Sighting(is_silent=True, sign=1)

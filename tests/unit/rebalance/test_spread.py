@@ -11,7 +11,6 @@ from support.ring_nodes import node_record
 from ringhold.node.raft.configuration import VoterChange
 from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningTransfers, next_steps
 from ringhold.node.replication.spread import Spread
-from ringhold.ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 
@@ -20,8 +19,8 @@ NODES = [host + number for host in ZONES for number in "1234"]
 FOUNDED = initial_topology("c", "c1", 1, 9, [node_record(node, host=node[0], zone=ZONES[node[0]]) for node in NODES])
 
 
-def aiming_at(targets: list[str], level: int = JOINT_CONFIGURATIONS_LEVEL) -> Topology:
-    return replace(FOUNDED, targets=(tuple(targets),), feature_level=level)
+def aiming_at(targets: list[str]) -> Topology:
+    return replace(FOUNDED, targets=(tuple(targets),))
 
 
 def survived_losses(voters: list[str]) -> set[str]:
@@ -93,14 +92,6 @@ def test_the_promotions_beside_three_voters(targets: str, learners: str, unable:
         topology=aiming_at(targets.split()), group=1, voters=["a1", "b1", "c1"], is_able=lambda node: node not in unable
     )
     assert spread.promotion(learners.split()) == change
-
-
-def test_below_the_feature_level_voters_change_one_at_a_time() -> None:
-    topology = aiming_at(["a2", "b1", "c1"], JOINT_CONFIGURATIONS_LEVEL - 1)
-    three = Spread(topology=topology, group=1, voters=["a1", "b1", "c1"], is_able=lambda _: True)
-    five = Spread(topology=topology, group=1, voters=["a1", "a2", "b1", "b2", "c1"], is_able=lambda _: True)
-    assert three.promotion(["a2"]) == VoterChange(promoted=("a2",))
-    assert five.removal("a1") == VoterChange(removed=("a1",))
 
 
 def test_waiting_learners_do_not_hold_up_other_copies() -> None:

@@ -62,8 +62,7 @@ class MeteredEngine(MemoryEngine):
         super().write(batch)
 
 
-async def fill(groups, engine, *, level=2, ttl_ms=0):
-    groups.set_feature_level(level)
+async def fill(groups, engine, *, ttl_ms=0):
     for key in KEYS:
         await propose(groups, 1, encode_set(key, VALUE, ttl_ms=ttl_ms), request_id=key)
     await propose(groups, 1, encode_operation(KEEP_HISTORY, b""), request_id=b"watch")
@@ -131,13 +130,3 @@ async def test_a_restart_continues_within_the_entry():
         again = await propose(replication, 1, *map(encode_delete, KEYS), request_id=b"all", anchor_ms=anchor_ms)
     versions = [result.version for result in decode_outcome(again.outcome).results]
     assert versions == list(range(len(KEYS) + 1, 2 * len(KEYS) + 1))
-
-
-@virtual_time
-async def test_no_entry_is_divided_at_feature_level_1():
-    """The previous release would apply its first operations again."""
-    engine = MeteredEngine()
-    async with leading_groups(engine, config=CONFIG) as replication:
-        await fill(replication, engine, level=1)
-        await propose(replication, 1, *map(MUTATIONS["touch"], KEYS), request_id=b"all")
-    assert max(written for _, written in engine.costs) == len(KEYS)

@@ -55,7 +55,7 @@ ENTRIES = st.lists(st.lists(st.tuples(st.integers(0, 20), COMMANDS), max_size=4)
 def step(rows, machine, entry, pause_at_work):
     batch = WriteBatch()
     staged = StagedBatch(rows, batch)
-    staged.pause_at_work, staged.may_pause_ranges = pause_at_work, True
+    staged.pause_at_work = pause_at_work
     staged.postpone_at_work = 8 * pause_at_work
     outcomes = machine.apply(machine.state.applied_index + 1, entry, staged)
     rows.write(batch)

@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import AsyncExitStack
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -113,12 +112,10 @@ async def commit_what_the_home_refuses_at_first(cluster: SmallCluster, key: byte
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("level", [2, 3])
 @virtual_time
-async def test_a_branch_that_the_home_has_refused_stays_refused(level: int) -> None:
+async def test_a_branch_that_the_home_has_refused_stays_refused() -> None:
     """The gateway has taken no claims for it, so the value that it writes in another partition may be a duplicate."""
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         await declare(cluster)
         await put(cluster, cluster.key_in(2), "x")
         key = cluster.key_in(1)
@@ -129,12 +126,10 @@ async def test_a_branch_that_the_home_has_refused_stays_refused(level: int) -> N
         await settled(cluster)
 
 
-@pytest.mark.parametrize("level", [2, 3])
 @virtual_time
-async def test_a_decision_lists_what_its_parts_gain_only_at_level_3(level: int) -> None:
-    """A replica of level 2 would not check the list, and could then differ from the others."""
+async def test_a_decision_lists_what_its_parts_gain() -> None:
+    """The home rejects a decision unless each unique entry in that list has a grant."""
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         await declare(cluster)
         listed = []
 
@@ -146,7 +141,7 @@ async def test_a_decision_lists_what_its_parts_gain_only_at_level_3(level: int) 
         await transact(
             cluster, then=[{"delete": {"key": cluster.key_at("b")}}, {"set": record(cluster.key_at("c"), "x")}]
         )
-        assert listed == [level - 2]
+        assert listed == [1]
 
 
 @pytest.mark.long

@@ -1,7 +1,6 @@
 """Work that transactions and writes under a unique index leave out, and why their results stay the same (P16)."""
 
 import asyncio
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,6 +13,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine.parts import KEPT_ROW_BYTES_MAX
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.transactions import Transactions
+from ringhold.node.transactions.parts import AttemptParts
 from ringhold.node.transactions.plans import group_of_key
 from ringhold.ring.topology import partition_of_group
 
@@ -36,12 +36,11 @@ async def accounts(cluster: SmallCluster) -> tuple[bytes, bytes]:
     return keys
 
 
-@pytest.mark.parametrize(("level", "has_patch", "trials"), [(2, False, 3), (3, False, 1), (3, True, 3)])
+@pytest.mark.parametrize(("has_patch", "trials"), [(False, 1), (True, 3)])
 @virtual_time
-async def test_only_the_leader_tries_a_part(monkeypatch, level: int, has_patch: bool, trials: int) -> None:
-    """Replicas of level 2 store the report, and a patch with another base must fail on all replicas."""
+async def test_only_the_leader_tries_a_part(monkeypatch, has_patch: bool, trials: int) -> None:
+    """Unless it has a patch: one with another base must fail on all replicas."""
     async with small_cluster(replication_factor=3) as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=level)
         one, other = await accounts(cluster)
         tried = count_calls(monkeypatch, Transactions, "_try_branches")
         patch = {"patch": {"key": other, "merge": b"{}", "upsert": True}}
@@ -53,16 +52,22 @@ async def test_only_the_leader_tries_a_part(monkeypatch, level: int, has_patch: 
 
 @pytest.mark.parametrize("size", [1, KEPT_ROW_BYTES_MAX])
 @virtual_time
-async def test_a_part_of_level_2_is_finished_at_level_3(size: int) -> None:
-    """Its repeated prepare gets the stored report. The larger part is not kept in memory."""
+async def test_a_part_that_is_stored_with_its_report_is_finished(size: int, monkeypatch) -> None:
+    """Level 2 stored parts so. A repeated prepare gets the stored report. The larger part is not kept in memory."""
+    without_report = AttemptParts._command
+
+    def with_report(*arguments):
+        command = without_report(*arguments)
+        command.step.prepare.stores_no_report = False
+        return command
+
+    monkeypatch.setattr(AttemptParts, "_command", with_report)
     async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=2)
         one, other = await accounts(cluster)
         lose(cluster, "prepare", REPLY_LOST, times=1)
         then = [{"delete": {"key": one}}, {"set": {"key": other, "value": b"x" * size}}]
         running = asyncio.create_task(transact(cluster, then=then))
         await eventually(lambda: any(state.prepared_parts for state in states(cluster)))
-        cluster.topology = replace(cluster.topology, feature_level=3)
         await running
         assert [await value(cluster, key) for key in (one, other)] == [None, b"x" * size]
         assert cluster.nodes["a"].gateway.coordinator.repeated == 0

@@ -88,7 +88,6 @@ def access_control(
     rules: AccessRules,
     audit: Callable[..., None] = ignore,
     are_rules_current: bool = True,
-    level: int = 2,
 ) -> AccessControl:
     return AccessControl(
         rules=lambda: rules,
@@ -97,19 +96,7 @@ def access_control(
         audit=audit,
         trust=Trust(level="everyone"),
         clock=BootClock(),
-        feature_level=lambda: level,
     )
-
-
-def test_at_level_1_a_transaction_that_only_reads_needs_the_right_to_write() -> None:
-    """There, its outcome would take room from all users. The refusal is logged."""
-    events: list[str] = []
-    access = access_control(RULES, lambda event, **_: events.append(event), level=1)
-    transact, caller = "ringhold.v1.KV/Transact", plain_caller(SECRETS["shop"])
-    authorize(access, transact, kv_pb2.TransactRequest(then=[READ, WRITE]), caller)
-    with pytest.raises(AccessDenied, match="permission write"):
-        authorize(access, transact, kv_pb2.TransactRequest(then=[READ]), caller)
-    assert events == ["request_refused"]
 
 
 @pytest.mark.parametrize(

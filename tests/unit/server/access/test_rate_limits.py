@@ -15,7 +15,7 @@ from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.access import AccessRules, DeleteUser, InvalidAccessRules
 from ringhold.ring.changes import TopologyChange, change_access
 from ringhold.ring.placement import initial_topology
-from ringhold.ring.topology import InvalidTopology, Topology
+from ringhold.ring.topology import Topology
 
 SLOW = Role("slow", (Grant(Right.READ),), requests_per_s_max=10, written_bytes_per_s_max=1000)
 RULES = AccessRules().changed([User("root", ("admin",)), SLOW, User("ann", ("slow",)), User("bob", ("slow",))])
@@ -145,7 +145,6 @@ def test_a_limit_is_a_whole_number(limit) -> None:
 
 
 def test_only_limits_that_are_set_reach_other_nodes() -> None:
-    """And only from level 2 on. A node that does not know them can't mistake the operation for one without."""
     before = initial_topology("c", "c1", 8, 1, [node_record("a")])
     for role in (SLOW, Role(SLOW.name, SLOW.grants)):
         after = change_access(before, [role])
@@ -155,5 +154,3 @@ def test_only_limits_that_are_set_reach_other_nodes() -> None:
             b"per_s" in after.to_json() if role.has_limits else b"per_s" not in after.to_json() + encode_change(change)
         )
         assert (operation_of(message_of(role)), message_of(role).HasField("put_role")) == (role, not role.has_limits)
-    with pytest.raises(InvalidTopology, match="need feature level 2"):
-        change_access(replace(before, feature_level=1), [SLOW])
