@@ -27,10 +27,7 @@ def serve_padding(request: Request) -> Reply:
 
 
 async def can_send(exchange: Exchange, peers: Sequence[str], bytes_per_s: float, timeout_factor: float) -> bool:
-    """Whether the peers together receive this rate, beside all other traffic. Takes at most `TEST_S`.
-
-    Any reply proves the arrival, also the failure with which releases up to 0.4.0 answer.
-    """
+    """Whether the peers together receive this rate, beside all other traffic. Takes at most `TEST_S`."""
     missing = ceil(bytes_per_s * TEST_S / PADDING_BYTES)
 
     async def send_to(peer: str) -> None:

@@ -280,7 +280,7 @@ class Exchange:
         if queue is not None:
             queue.fail_all("the link is down")
 
-    # Packed calls: step 1 for a Get and a Set. A peer of an older release gets an ordinary request instead.
+    # Packed calls: step 1 for a Get and a Set.
 
     def read(
         self, peer_id: str, group: int, key: bytes, timeout_s: float, overtime_s: float, is_working: Callable[[], bool]

@@ -8,7 +8,7 @@ A link that neither end needs *rests*: it carries a heartbeat only every few sec
 docs/internals/network.md.
 
 A node needs its links to all members of its groups, to one more peer while it hears none of them, and to all peers when
-it hears nobody. Releases up to 0.2.0 never offer to rest.
+it hears nobody.
 """
 
 from collections.abc import Callable, Iterable

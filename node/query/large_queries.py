@@ -10,8 +10,7 @@ A query begins in the lane of queries, and each leader counts the slices of its 
 The gateway remembers which queries were stopped. While the large lane is busy, they wait for a turn before they read,
 so a refusal wastes no work.
 
-Leaders up to release 0.8.0 neither count nor stop. No result depends on any of this.
-See docs/internals/query-execution.md.
+No result depends on any of this. See docs/internals/query-execution.md.
 """
 
 import asyncio

@@ -222,7 +222,6 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         sent.sort_ties,
         sent.absent_sort_fields,
         sent.index_has_all_matches,
-        not sent.sorts_arrays_by_entries,
     )
     behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
     return NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts, sent.slices)

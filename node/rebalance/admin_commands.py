@@ -11,7 +11,7 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from ...api._internal.wire.changes import HEALING_OPERATIONS, check_change
-from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
+from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeTopologyReply,
@@ -23,11 +23,9 @@ from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.access import Right
-from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..router.router import LeaderAttempt, Router
-from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -78,12 +76,7 @@ class AdminCommands:
             forwarded = Request(
                 change_topology=ChangeTopologyRequest(change=request.SerializeToString(), author=author)
             )
-            try:
-                reply = await leader.send(forwarded)
-            except InvalidRequest:
-                if request.operations[0].raise_feature_level:  # release 0.1.0 does not know it, and can't say why
-                    await self._cluster_upgrade.next_level()  # raises an error that names the nodes with an old release
-                raise
+            reply = await leader.send(forwarded)
             return cluster_pb2.ChangeResponse.FromString(reply.change_topology.answer)
 
         return await self._router.call_leader(
@@ -196,9 +189,7 @@ def check_back(name: str, member: Member | None) -> None:
 
 
 def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
-    """Set the healing delay or a maintenance. Raises Unsupported, or InvalidRequest for an unknown node or host."""
-    if topology.feature_level < HEALING_LEVEL:
-        raise not_enabled(HEALING_LEVEL, topology.feature_level)
+    """Set the healing delay or a maintenance. Raises InvalidRequest for an unknown node or host."""
     if operation.HasField("heal_after_s"):
         return changes.with_heal_after(topology, operation.heal_after_s)
     mark = operation.maintenance

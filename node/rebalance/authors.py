@@ -11,7 +11,7 @@ from ...ring.access import AccessRules, Right
 def check_author(author: Author | None, right: Right, rules: AccessRules, subject: bytes = b"") -> None:
     """Check that the author has the permission, for `subject` if it concerns keys. Raises AccessDenied.
 
-    There is no author if a node has made the change itself, or if a node of release 0.1.0 has forwarded it.
+    There is no author if a node has made the change itself.
     """
     if author is None or not (author.user or rules.users):
         return

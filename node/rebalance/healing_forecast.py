@@ -74,8 +74,8 @@ class HealingForecast:
             return False
         placements = await self._placement_collector.collect(topology)
         rooms = placements.space.rooms
-        if not all(node.id in rooms and rooms[node.id].engine for node in nodes):
-            return False  # the healer reports on dead nodes, and heals nothing while some run version 0.4.0
+        if not all(node.id in rooms for node in nodes):
+            return False  # the healer reports on dead nodes
         if len({rooms[node.id].engine for node in nodes}) > 1:  # the sizes of different engines can't be compared
             return True
         largest_bytes = max(bytes_by_host(placements).values())

@@ -14,7 +14,6 @@ from typing import NamedTuple
 from ...api._internal.listing import listed
 from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
-from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import NodeRecord, NodeState, Topology
 from .hostnames import with_hostname_hint
@@ -217,11 +216,8 @@ def split_off_excused(topology: Topology, dead: Sequence[NodeRecord]) -> tuple[l
     if not dead:
         return [], []
     if not topology.healing.after_s:
-        needs_level = topology.feature_level < HEALING_LEVEL
-        how = (
-            f"it needs feature level {HEALING_LEVEL}" if needs_level else "see `ringhold cluster set heal_after_s=600`"
-        )
-        return [Wait(dead, Obstacle(WaitReason.OFF, f"healing is off; {how}"))], []
+        advice = "healing is off; see `ringhold cluster set heal_after_s=600`"
+        return [Wait(dead, Obstacle(WaitReason.OFF, advice))], []
     marked = [node for node in dead if node.id in topology.healing.maintenance]
     return ([in_maintenance(marked)] if marked else []), [node for node in dead if node not in marked]
 

@@ -35,8 +35,7 @@ def host_in(topology: Topology, node_id: str) -> Host:
 class ReportedSpace:
     """The size on disk of groups, as their leaders report it, and the room of nodes, by id.
 
-    `disk_bytes` are uncompressed sizes, which for an `unmeasured` group may lack the index rows. Nodes of version 0.3.0
-    report no room.
+    `disk_bytes` are uncompressed sizes, which for an `unmeasured` group may lack the index rows.
     """
 
     disk_bytes: dict[int, int] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """Lets a replica that is far behind take a snapshot, if that is quicker than replaying the log.
 
-The leader only advises, and keeps sending the log. So a replica that declines, or runs an earlier release, loses
-nothing. See docs/internals/consensus.md#log-or-snapshot.
+The leader only advises, and keeps sending the log. So a replica that declines loses nothing.
+See docs/internals/consensus.md#log-or-snapshot.
 """
 
 from collections import defaultdict

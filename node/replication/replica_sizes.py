@@ -241,7 +241,7 @@ class ReplicaSizes:
 
 
 def size_on(engine: str, share: FileShare, uncompressed_bytes: int) -> int:
-    """The space that a copy of a replica takes in this engine. Nodes up to version 0.4.0 name no engine."""
+    """The space that a copy of a replica takes in this engine."""
     if engine and engine == share.engine:
         return min(share.bytes, uncompressed_bytes)
     return uncompressed_bytes

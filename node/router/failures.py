@@ -29,7 +29,7 @@ def from_failure(failure: Failure, group: int) -> Exception:
         return RequestNotSent(failure.message)
     if failure.reason == Reason.LOCKED:
         return KeysLocked(failure.reason, failure.message, details)
-    # These two have no reason of their own, which earlier releases would not know.
+    # These two have no reason of their own.
     if failure.reason == Reason.DISK_FULL and "moving" in details:
         return DiskFullForNow(failure.reason, failure.message, details)
     if failure.reason == Reason.NO_HEALTHY_REPLICA and "records" in details:

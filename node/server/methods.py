@@ -108,7 +108,7 @@ class Method(AccessPolicy):
     is_for_operators: bool = False
     """Whether a request may use a part of the `FairShare` reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
-    """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
+    """Undoes a form that clients send for nodes up to 0.11.0. Runs before all checks."""
     for_0_11: Callable[..., Any] | None = None
     """Serves a Python client up to 0.11.0. It gets the handler, and then its arguments."""
     check_lists: Callable[[Any, Limits], object] | None = None

@@ -91,7 +91,6 @@ def set_operation(request: kv_pb2.SetRequest, condition: Condition | None, limit
         entries = [(entry.name, entry.value) for entry in indexes[: limits.index_entries_max + 1]]
         limits.check_indexes(entries)
     if request.keep_ttl:
-        require_wrapped(request, "keep_ttl")
         return encode_set_keeping_ttl(request.key, value, entries, condition, checked_ttl(ttl_ms))
     return encode_set(request.key, value, entries, condition, ttl_ms and checked_ttl(ttl_ms))
 
@@ -101,8 +100,6 @@ def delete_operation(request: kv_pb2.DeleteRequest, condition: Condition | None,
 
 
 def increment_operation(request: kv_pb2.IncrementRequest, condition: Condition | None, _: Limits) -> bytes:
-    if request.ttl_ms:
-        require_wrapped(request, "ttl_ms")
     return encode_increment(request.key, request.delta, condition, checked_ttl(request.ttl_ms))
 
 
@@ -116,7 +113,7 @@ def patch_operation(request: kv_pb2.PatchRequest, condition: Condition | None, l
         raise InvalidRequest(Reason.PATCH_INVALID, message)
     if request.HasField("edits"):
         if request.merge or request.add:
-            message = "with `edits`, `merge` and `add` must be empty, so that earlier releases refuse the request"
+            message = "with `edits`, `merge` and `add` must be empty"
             raise InvalidRequest(Reason.PATCH_INVALID, message)
         if request.ttl_ms and request.edits.HasField("new_ttl_ms"):
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch that replaces the TTL takes none for a new record")
@@ -157,16 +154,9 @@ def operation_of(request: MutationRequest, limits: Limits) -> bytes:
     if request.HasField("condition"):
         if not request.condition.HasField("wrapped"):
             condition = condition_of(request.condition)
-        elif request.condition.wrapped.ByteSize():  # an empty one requires nothing: see `require_wrapped`
+        elif request.condition.wrapped.ByteSize():  # an empty one requires nothing
             condition = condition_of(request.condition.wrapped)
     return MUTATIONS[type(request)].encode(request, condition, limits)
-
-
-def require_wrapped(request: MutationRequest, field: str) -> None:
-    """Refuses a request that a gateway of an earlier release would execute without the field."""
-    if not request.condition.HasField("wrapped"):
-        message = f"{field} needs `condition.wrapped`, which may be empty, so that earlier releases refuse the request"
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
 def previous_not_allowed() -> InvalidRequest:

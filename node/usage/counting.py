@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple
 
-from ...api.errors import DataLoss, Reason, RingholdError, error_for
+from ...api.errors import DataLoss
 from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
 from ...api.proto.ringhold.v1.usage_pb2 import PrefixUsage
@@ -54,7 +54,7 @@ class TreeCount:
         return () if self._round is None else sorted(self._round.failed)
 
     async def run(self, is_wanted: Callable[[], bool]) -> PrefixUsage | None:
-        """The tree, or None once it is not wanted. Waits for missing partitions. Raises DataLoss, Unsupported."""
+        """The tree, or None once it is not wanted. Waits for missing partitions. Raises DataLoss."""
         tree = PrefixTree(self._levels, self.spec.limit)
         for scope in self.spec.scopes:
             positions = [(scope, group) for group in self.spec.groups]  # sorted, and so a heap
@@ -131,8 +131,6 @@ class PageRound(Question):
     def fail(self, _node: str, groups: Sequence[int], error: Exception, /) -> Refusals:
         if isinstance(error, DataLoss):
             raise error
-        if isinstance(error, RingholdError) and error.reason == "UNKNOWN_REQUEST":
-            raise error_for(Reason.UNIMPLEMENTED, "a node runs an earlier release, which can't count usage: upgrade it")
         self.failed.update(groups)
         return dict.fromkeys(groups)
 

@@ -74,7 +74,7 @@ class UsageCounts:
     async def count(
         self, request: CountUsageRequest, deadline: float, user: Permissions | None = None
     ) -> CountUsageResponse:
-        """Join or begin a count. Raises InvalidRequest, AccessDenied, Incomplete, Overloaded, DataLoss, Unsupported."""
+        """Join or begin a count. Raises InvalidRequest, AccessDenied, Incomplete, Overloaded, DataLoss."""
         spec = self._spec_of(request, user)
         shared = self._find(spec, request) or self._begin(spec, request.count_id, user.user if user else "")
         shared.waiting += 1

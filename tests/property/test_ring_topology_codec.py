@@ -7,7 +7,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.ring.feature_levels import HEALING_LEVEL
 from ringhold.ring.topology import (
     HEAL_AFTER_S_MAX,
     HealingRules,
@@ -40,13 +39,13 @@ def topologies(draw: st.DrawFn) -> Topology:
     some_ids = st.sets(st.sampled_from(ids)).map(sorted).map(tuple)
     times = some_ids.map(lambda chosen: tuple((node_id, len(node_id)) for node_id in chosen))
     healing = st.builds(HealingRules, st.integers(0, HEAL_AFTER_S_MAX), some_ids, times)
-    states = [state for state in NodeState if state is not NodeState.VACATED or level >= HEALING_LEVEL]
+    states = list(NodeState)
     return Topology(
         cluster_name=draw(TEXTS),
         cluster_id=draw(TEXTS),
         epoch=draw(st.integers(1, 2**63 - 1)),
         feature_level=level,
-        healing=draw(healing) if level >= HEALING_LEVEL else HealingRules(),
+        healing=draw(healing),
         partitions=partitions,
         replication_factor=replication_factor,
         nodes=tuple(draw(nodes(node_id, states)) for node_id in ids),

@@ -13,7 +13,7 @@ from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.wire.access import operations_of
-from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, RingholdError, Unavailable, Unsupported
+from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.node.backups.leader import BackupLeader
@@ -264,18 +264,6 @@ async def test_invalid_requests_change_nothing():
             assert raised.value.reason == Reason.ARGUMENT_INVALID
         await backups.restore(pb2.RestoreRecordsRequest(records=[good], check_only=True), soon(node))
         assert await read(node, await begin(node)) == {}
-
-
-@virtual_time
-async def test_backups_and_their_right_need_feature_level_2():
-    """Nodes of the earlier release could read neither the commands nor the topology."""
-    async with cluster(1, level=1) as made:
-        node, role = made.node(0), {"name": "r", "grants": [{"right": auth_pb2.RIGHT_BACKUP}]}
-        change = auth_pb2.ChangeAccessRequest(operations=[{"put_role": role}])
-        access = node.administration.access_commands
-        for call in (begin(node), restore(node, []), restore(node, [], [1]), access.change_access(change, soon(node))):
-            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
-                await call
 
 
 @virtual_time

@@ -14,9 +14,7 @@ from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.backup.snapshots import records_in_page
-from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable, Unsupported
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
-from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.backups.leader import BackupLeader
@@ -290,41 +288,11 @@ async def test_a_long_hold_ends_soon_after_its_attempt_is_lost(lost, monkeypatch
         assert numbers.isdisjoint(each.number for each in held.values())
 
 
+@pytest.mark.parametrize("stops_expiry", [False, True])
 @virtual_time
-async def test_journals_and_modes_need_feature_level_3():
-    """Both gateways and leaders refuse them, because replicas of the earlier release would store something else."""
-    async with cluster(1, level=2) as made:
-        node, journal = made.node(0), bytes(32)
-        for call in (
-            begin(node),
-            take_point(node, journal),
-            node.backups.read_journal(pb2.ReadJournalRequest(journal=journal), soon(node)),
-            node.backups.end_journal(pb2.EndJournalRequest(journal=journal), soon(node)),
-            node.backups.record_point(pb2.RecordPointRequest(), soon(node)),
-            node.backups.get_mode(pb2.GetModeRequest(), soon(node)),
-            change(node, FROZEN, 1),
-            advance(node, 1),
-            copy(node, 1, version=1),
-        ):
-            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
-                await call
-        for command in (
-            BackupCommand(mode={"kind": FROZEN, "step": 1}),
-            BackupCommand(last_point_ms=1),
-            BackupCommand(instant=journal, end_journal=True),
-            BackupCommand(instant=journal, marker={"begins_journal": True}),
-            BackupCommand(instant=journal, marker={"kept_from": 0}),
-        ):
-            sent = Request(backup={"group": GROUPS[0], "command": command.SerializeToString()}, timeout_ms=100)
-            assert await reason_of(node.backups._peers.handlers["backup"](sent)) == Reason.NOT_READY
-        assert await refusing_groups(node) == ()
-
-
-@pytest.mark.parametrize("level", [3, 4])
-@virtual_time
-async def test_records_of_a_standby_outlive_their_ttls_until_it_is_promoted(level):
-    """Reads, scans and instants agree. Below level 4 they expire, as in the replicas of the earlier release."""
-    async with cluster(1, level=level) as made:
+async def test_records_of_a_standby_outlive_their_ttls_until_it_is_promoted(stops_expiry):
+    """Reads, scans and instants agree. They expire under a mode without the flag, as level 3 has stored it."""
+    async with cluster(1) as made:
         node, group = made.node(0), GROUPS[0]
 
         async def found():
@@ -336,21 +304,20 @@ async def test_records_of_a_standby_outlive_their_ttls_until_it_is_promoted(leve
             (read,) = await asyncio.gather(value_of(node, KEYS[group]), return_exceptions=True)
             return {len(scanned.records) // PARTITIONS, len(page.keys), int(read == b"5")}
 
-        await change(node, STANDBY, 1, stops_expiry=True)
+        await change(node, STANDBY, 1, stops_expiry=stops_expiry)
         await node.backups.prepare_restore(pb2.PrepareRestoreRequest(revisions=[99], restore_id=bytes(16)), soon(node))
         await copy(node, 1, version=5, ttl_ms=500)
         await pass_time(2)
-        await change(node, STANDBY, 2, stops_expiry=True)
-        assert await found() == {int(level == 4)}
+        await change(node, STANDBY, 2, stops_expiry=stops_expiry)
+        assert await found() == {int(stops_expiry)}
         await change(node, NORMAL, 3)
         assert await found() == {0}
         await eventually(lambda: not node.groups.state_machine(group).state.keys)
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @virtual_time
-async def test_slots_are_limited_and_need_level_4(level):
-    async with cluster(1, level=level) as made:
+async def test_slots_are_limited():
+    async with cluster(1) as made:
         node = made.node(0)
 
         async def record(slot, created_ms, journal=b""):
@@ -360,9 +327,9 @@ async def test_slots_are_limited_and_need_level_4(level):
 
         assert await record("", 1) == {"unnamed"}
         for name in ("first", "renamed"):
-            assert await record(name, 2, bytes(32)) == {name if level == 4 else "unnamed"}
+            assert await record(name, 2, bytes(32)) == {name}
         assert await record("renamed", 0) == set()
         for wrong in (("a\n", 1, bytes(32)), ("a" * 201, 1, bytes(32)), ("a", 1, b"short")):
             assert await reason_of(record(*wrong)) == Reason.ARGUMENT_INVALID
         kept = [await record(str(number), 3, bytes([number]) * 32) for number in range(SLOTS_MAX + 1)][-1]
-        assert kept == ({str(number + 1) for number in range(SLOTS_MAX)} if level == 4 else {"unnamed"})
+        assert kept == {str(number + 1) for number in range(SLOTS_MAX)}

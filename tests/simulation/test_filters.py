@@ -3,7 +3,6 @@
 import asyncio
 import json
 from copy import copy
-from dataclasses import replace
 
 import msgspec
 import pytest
@@ -12,7 +11,7 @@ from simulation.test_unique_builds import built, store
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import InvalidRequest, Unsupported
+from ringhold import InvalidRequest
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.filtered import set_filter, with_plain_match
 from ringhold.api.limits import Limits
@@ -230,27 +229,6 @@ async def test_no_answer_tells_a_user_whether_hidden_records_match():
         assert (pages[0].count, [len(page.matches) for page in pages[1:]]) == (4, [3, 1, 0])
 
 
-@virtual_time
-async def test_below_its_feature_level_a_filter_is_refused_and_nothing_is_deleted(monkeypatch):
-    async with cluster(1) as made:
-        await built(node := made.node(0), unique=False)
-        await store(node, {b"k": "x"}, state="paid")
-        earlier = replace(node.topology_store.topology, feature_level=2)
-        monkeypatch.setattr(node.gateway, "_topology", lambda: earlier)
-        relation = {"field": "a", "operator": "OPERATOR_LESS", "operand": ' {"$numberDecimal":"1"}'}
-        for request, send in (
-            (kv_pb2.ScanRequest(prefix=b"", filter=OPEN), node.gateway.scan),
-            (kv_pb2.ScanRequest(prefix=b"", filter=OPEN, count_only=True), node.gateway.scan),
-            (kv_pb2.GetByIndexRequest(index="i", equals=b"x", filter=OPEN), node.gateway.get_by_index),
-            (kv_pb2.TransactRequest(when=[{"key": b"k", "relation": relation}]), node.gateway.transact),
-            deletion(node, "range"),
-            deletion(node, "matches"),
-        ):
-            with pytest.raises(Unsupported, match="feature level 3"):
-                await send(request, soon(node))
-        assert await keys_on(node) == [b"k"]
-
-
 @pytest.mark.parametrize(
     "plain",
     [
@@ -261,11 +239,13 @@ async def test_below_its_feature_level_a_filter_is_refused_and_nothing_is_delete
     ],
     ids=range(4),
 )
-def test_a_filter_is_accepted_only_in_the_form_that_an_earlier_release_refuses(plain):
+def test_a_filter_is_accepted_with_its_match_in_either_place(plain):
     set_filter(sent := copy(plain), OPEN)
     assert sent.WhichOneof("match") == "filtered"
     received = with_plain_match(sent)
+    assert with_plain_match(received) == received
+    sent.ClearField("filter")
     with pytest.raises(InvalidRequest, match="has its match in `filtered`"):
-        with_plain_match(received)
+        with_plain_match(sent)
     received.ClearField("filter")
     assert received == plain

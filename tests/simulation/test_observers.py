@@ -4,20 +4,16 @@ import pytest
 from simulation.checkers.history import Completion
 from simulation.checkers.serial_order import Member, Selection, Step, unexplained
 from simulation.test_index_builds import settled, soon
-from simulation.test_read_tokens import PREFIX, comparing, node_with_records, query
+from simulation.test_read_tokens import PREFIX, node_with_records, query
 from simulation.world.loop import wait_until
 from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Confirmation, ConfirmRequest, ObserveRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.gateway import gateway
-from ringhold.node.query.execution import guarded_queries
 from ringhold.node.replication import expiry
 from ringhold.node.transactions import observers
-from ringhold.ring.topology import FEATURE_LEVEL
 
 
 async def answer_after(node, *changes):
@@ -98,20 +94,6 @@ async def test_a_leader_that_installs_a_snapshot_loses_its_observers(monkeypatch
         await wait_until(lambda: set(node.groups.led_groups) == own)
         assert await answer_after(node) == "UNCHANGED"
         assert await answer_after(node, rebuild()) == "LOST"
-
-
-@virtual_time
-async def test_queries_and_commits_across_shards_need_their_feature_level(monkeypatch):
-    async with cluster(1) as made:
-        node = await node_with_records(made)
-        for module in (gateway, guarded_queries):
-            monkeypatch.setattr(module, "CROSS_SHARD_QUERIES_LEVEL", FEATURE_LEVEL + 1)
-        tokens = [(await node.gateway.query(query(each), soon(node))).read_token for each in (PREFIX, b"t/{bob}")]
-        assert (await node.gateway.transact(comparing(tokens[0]), soon(node))).succeeded
-        with pytest.raises(Unsupported, match="cluster upgrade"):
-            await node.gateway.transact(comparing(*tokens), soon(node))
-        with pytest.raises(Unsupported, match="cluster upgrade"):
-            await node.gateway.query(query(b"t/"), soon(node))
 
 
 def test_the_checker_rejects_write_skew_and_stale_queries():

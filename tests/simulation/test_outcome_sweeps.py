@@ -15,9 +15,8 @@ from ringhold.node.replication.outcome_sweeper import OutcomeSweeper
 from ringhold.node.replication.replication import TICK_INTERVAL_S
 from ringhold.node.statemachine import dedupe
 from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.ring.feature_levels import OUTCOME_SWEEPS_LEVEL
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition
+from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -119,31 +118,16 @@ def test_an_idle_node_sweeps_at_every_tick_until_the_table_is_empty(monkeypatch)
     run(scenario, 1)
 
 
-def test_a_table_that_fills_up_is_reported_and_degrades_only_an_upgraded_cluster() -> None:
+def test_a_table_that_fills_up_is_reported_and_degrades_the_cluster() -> None:
     async def scenario(cluster: HealingCluster) -> None:
-        releases = cluster.machines[0].environment.releases
-        releases.choose = lambda _: OUTCOME_SWEEPS_LEVEL - 1
         await cluster.start(heal_after_s=0)
-        await increment(cluster, range(9))
+        await increment(cluster, range(5))
         assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
-        await increment(cluster, range(9, 10))
-        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"])
-        assert "DEDUPE_FULL" in await increment(cluster, range(10, 25))
-        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"]), "an upgrade can go on"
-        assert warnings_logged(cluster) == 1
 
-        releases.choose = lambda _: FEATURE_LEVEL
-        for machine in cluster.machines:
-            await machine.stop()
-            machine.boot()
-        await cluster.simulator.wait_until_healthy()
-        await cluster.change(raise_feature_level=True)
-        assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, [])
-        assert sorted(await increment(cluster, range(25))) == list(range(1, 26))
-
-        await increment(cluster, range(25, 167))
+        await increment(cluster, range(5, 167))
         assert await health(cluster) == (CLUSTER_HEALTH_HEALTHY, ["OUTCOMES_NEARLY_FULL"])
         await increment(cluster, range(167, 168))
         assert await health(cluster) == (CLUSTER_HEALTH_DEGRADED, ["OUTCOMES_NEARLY_FULL"])
+        await cluster.wait_until(lambda: warnings_logged(cluster) == 1)
 
     run(scenario, 3)

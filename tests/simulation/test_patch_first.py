@@ -12,7 +12,7 @@ from simulation.test_unique_builds import built, store
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, virtual_time
 
-from ringhold import ConditionNotMet, Conflict, DuplicateValue, InvalidRequest, Unsupported
+from ringhold import ConditionNotMet, Conflict, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ringhold.node.gateway.bulk import patch_first
@@ -339,7 +339,4 @@ async def test_a_wrong_request_changes_nothing():
         ):
             with pytest.raises(InvalidRequest):
                 await take(node, request)
-        topology = replace(node.topology_store.topology, feature_level=3)
-        with pytest.raises(Unsupported, match="feature level 4"):
-            await node.gateway._first_patches.patch(adding(), topology, soon(node), None)
         assert await fields(node, keys=KEYS) == [None] * len(KEYS)

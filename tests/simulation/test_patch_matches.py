@@ -3,7 +3,6 @@
 import asyncio
 import json
 from copy import copy
-from dataclasses import replace
 
 import msgspec
 import pytest
@@ -12,7 +11,7 @@ from simulation.test_unique_builds import built, store
 from support.simulated_cluster import cluster, value_of
 from support.virtual_time import virtual_time
 
-from ringhold import InvalidRequest, Unsupported
+from ringhold import InvalidRequest
 from ringhold.api._internal.wire import page_token
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
@@ -220,7 +219,7 @@ async def test_transactions_and_a_patch_by_filter_lose_nothing_of_each_other():
 
 
 @virtual_time
-async def test_a_token_fits_only_its_request_and_patches_only_its_prefix(monkeypatch):
+async def test_a_token_fits_only_its_request_and_patches_only_its_prefix():
     async with cluster(1) as made:
         await store(node := made.node(0), dict.fromkeys([b"a/1", b"b/1"], 1))
         where = {"prefix": b"a/", "allow_scan": True}
@@ -239,12 +238,6 @@ async def test_a_token_fits_only_its_request_and_patches_only_its_prefix(monkeyp
                 await advance(node, other)
         with pytest.raises(InvalidRequest, match="allow_scan"):
             await advance(node, adding(FROM_ZERO))
-        earlier = replace(node.topology_store.topology, feature_level=2)
-        monkeypatch.setattr(node.gateway, "_topology", lambda: earlier)
-        with pytest.raises(Unsupported, match="feature level 3"):
-            await advance(node, request)
-        with pytest.raises(Unsupported, match="feature level 3"):
-            await node.gateway.mutate(kv_pb2.PatchRequest(key=b"a/1", edits=request.edits), soon(node))
         assert await fields(node, keys=[b"a/1", b"b/1"]) == [None, None]
 
 
@@ -264,23 +257,16 @@ async def test_another_user_can_not_repeat_a_page():
 
 
 @virtual_time
-async def test_converting_operands_count_from_level_4_and_a_run_keeps_its_form(monkeypatch):
-    """Below it, each kind of request edits as in 0.3.0. A page repeated after the upgrade finds its outcomes."""
+async def test_converting_operands_count_in_each_kind_of_request():
     operands = {"operand": b'["1.5"]', "converting_operand": b'[{"$numberDecimal":"1.5"}]'}
     edits = {"fields": [{"kind": "EDIT_KIND_REMOVE", "path": "a", **operands}]}
     single, batched, transacted = ({"key": key, "edits": edits} for key in KEYS[:3])
     async with cluster(1) as made:
         await store(node := made.node(0), {key: ["1.5", 1.5] for key in KEYS})
         request = PatchMatchesRequest(criteria={"allow_scan": True}, edits=edits)
-        with monkeypatch.context() as patch:
-            patch.setattr(node.gateway, "_topology", lambda: replace(node.topology_store.topology, feature_level=3))
-            await node.gateway.mutate(kv_pb2.PatchRequest(**single), soon(node))
-            await node.gateway.batch(kv_pb2.BatchRequest(operations=[{"patch": batched}]), soon(node))
-            await node.gateway.transact(kv_pb2.TransactRequest(then=[{"patch": transacted}]), soon(node))
-            assert await fields(node, "a", KEYS[:3]) == [[1.5]] * 3
-            begun = copy(request)
-            begun.page_token = (await advance(node, copy(request))).next_page_token
-            assert (await advance(node, copy(begun))).count
-        for run, left in ((begun, [1.5]), (request, [])):
-            assert await finish(node, run) == (len(KEYS), {})
-            assert await fields(node, "a") == [left] * len(KEYS)
+        await node.gateway.mutate(kv_pb2.PatchRequest(**single), soon(node))
+        await node.gateway.batch(kv_pb2.BatchRequest(operations=[{"patch": batched}]), soon(node))
+        await node.gateway.transact(kv_pb2.TransactRequest(then=[{"patch": transacted}]), soon(node))
+        assert await fields(node, "a", KEYS[:3]) == [[]] * 3
+        assert await finish(node, request) == (len(KEYS), {})
+        assert await fields(node, "a") == [[]] * len(KEYS)

@@ -9,11 +9,11 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.filters import pattern_automaton, patterns
-from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
+from ringhold.api.errors import AccessDenied, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.query.execution import index_pages, visible_matches
+from ringhold.node.query.execution import visible_matches
 from ringhold.node.query.execution.counts import PADDED_BYTES
 from ringhold.node.reading import continued_counts
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
@@ -81,9 +81,6 @@ async def test_counts_and_walks_have_each_readable_record_once_although_it_moves
             assert sorted(key for page in walked for key in page.walked.keys) == expected
             counted = await pages(readable, counted_prefix=b"{t}", **selection)
             assert sum(page.count for page in counted) == len(expected)
-        monkeypatch.setattr(index_pages, "WALKS_LEVEL", 99)
-        with pytest.raises(Unsupported):
-            await pages((b"z",), walk=True, **selections[0])
 
 
 @virtual_time

@@ -1,7 +1,6 @@
 """A prefix that has used up its quota can't grow by any kind of write, and all else goes on."""
 
 import json
-from dataclasses import replace
 
 import pytest
 from simulation.test_index_builds import settled, soon
@@ -14,7 +13,7 @@ from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.wire.access import message_of
-from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded, Unsupported
+from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
@@ -231,23 +230,19 @@ async def test_a_quota_needs_its_right_and_shows_only_to_those_who_may_read_or_l
 
 @pytest.mark.long
 @virtual_time
-async def test_invalid_quotas_are_refused_and_earlier_releases_never_see_one(monkeypatch):
+async def test_invalid_quotas_are_refused(monkeypatch):
     monkeypatch.setattr(topology, "QUOTAS_MAX", 1)
     async with cluster(1) as made:
         node = made.node(0)
         for given in ({}, {"remove": False}, {"bytes_max": 2**60}, {"prefix": bytes(257), "bytes_max": 1}):
             with pytest.raises(InvalidRequest):
                 await node.quotas.change(ChangeQuotaRequest(**given), soon(node))
-        plain = node.topology_store.topology
         await limit(node, b"\xff", 1)
         with pytest.raises(ChangeRefused, match="at most 1 quotas"):
             await limit(node, b"b", 1)
         limited = node.topology_store.topology
         assert Topology.from_json(limited.to_json()) == limited
         assert b"quotas" not in changes.with_quota(limited, b"\xff", None).to_json()
-        node.topology_store._current = replace(plain, feature_level=2)
-        with pytest.raises(Unsupported, match="cluster upgrade"):
-            await limit(node, b"b", 1)
 
 
 async def used_after_boot(machine):

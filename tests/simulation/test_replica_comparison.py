@@ -404,16 +404,6 @@ async def test_a_wrong_checksum_is_no_difference_and_nothing_is_logged():
         assert log.last_index == last_index
 
 
-@virtual_time
-async def test_nothing_is_sent_below_the_feature_level():
-    async with filled(2, level=5) as (_, machines):
-        requests = []
-        machines[1].node.peer_service.handlers["digest"] = lambda request, _: requests.append(request)
-        assert (await scrub(machines[0])).replicas_uncompared == PARTITIONS
-        assert requests == []
-        assert await failure_metrics(machines[0]) == (0, 0)
-
-
 async def failure_metrics(machine):
     samples = await samples_of(machine)
     return samples["replicas_uncompared"], samples["replica_comparison_failing_seconds"]

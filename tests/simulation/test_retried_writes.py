@@ -11,14 +11,12 @@ from simulation.workloads.workload import WorkloadSettings
 from simulation.world.health import leader_of
 from simulation.world.loop import wait_until
 from simulation.world.machines import PARTITIONS
-from simulation.world.upgrades import RAISE
 from support.virtual_time import pass_time
 
 from ringhold.node.statemachine import anchor_notes
 from ringhold.node.statemachine.dedupe import MINUTE_MS
-from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition
+from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -82,37 +80,17 @@ def test_the_service_config_of_0_7_is_not_linearizable(fault, is_undone):
         for features in (WITHOUT_IDS, WITH_IDS)
     ],
 )
-def test_retries_under_faults_while_the_level_is_raised_and_a_period_ends(features, seed, monkeypatch):
-    """Gateways learn of the level at different times. A period lasts only a minute here."""
+def test_retries_under_faults_while_a_period_ends(features, seed, monkeypatch):
+    """A period lasts only a minute here."""
     monkeypatch.setattr(anchor_notes, "DEDUPE_WINDOW_MS", MINUTE_MS)
     found, find = [], anchor_notes.note_keys
     monkeypatch.setattr("ringhold.node.statemachine.records.note_keys", lambda *given: found.append(1) or find(*given))
 
-    async def raise_level(run: MixedRun) -> None:
-        await pass_time(4)
-        while not await run.simulator.membership._try_change(RAISE):
-            await pass_time(0.5)
-
     async def script(run: MixedRun) -> None:
-        releases = run.simulator.machines[0].environment.releases
-        releases.choose = lambda _: FINDS_ANCHOR_LEVEL - 1
         await run.start()
         await run.simulator.wait_until_healthy()
-        releases.choose = lambda _: FEATURE_LEVEL
-
-        async def upgrade_nodes() -> None:
-            for machine in run.simulator.machines:
-                await machine.stop()
-                machine.boot()
-                await run.simulator.wait_until_healthy()
-
-        settings = WorkloadSettings(0.12, 10.0, may_fail=features is WITHOUT_IDS)
-        await run.simulator.run_workload_during(settings, upgrade_nodes())
-        assert not found
         await pass_time(max(0, 52 - asyncio.get_running_loop().time()))
-        raising = asyncio.ensure_future(raise_level(run))
         await run.work_under_faults()
-        await raising
         await run.work_after_faults()
         await run.finish()
 

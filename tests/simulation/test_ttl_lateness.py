@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from itertools import permutations
+from math import inf
 
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
@@ -111,7 +112,7 @@ def test_a_successor_that_was_away_gets_the_time_from_its_voter() -> None:
         await pass_time(1)
         leader = leader_of(cluster)
         away, voter = (each for each in cluster.machines if each is not leader)
-        away.node.replication.log_clocks.is_enabled = False
+        away.node.replication.log_clocks._store_at = inf
         away.engine.write(WriteBatch({CLOCKS_KEY: b"damaged"}))
         await away.stop()
         await pass_time(6)

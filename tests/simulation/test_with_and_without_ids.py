@@ -29,9 +29,8 @@ from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.transactions.coordinator import Coordinator
 from ringhold.ring.access import Grant, Right, Role, User
-from ringhold.ring.feature_levels import FINDS_ANCHOR_LEVEL
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition
+from ringhold.ring.topology import group_of_partition
 
 TIMEOUT_S = 0.5
 MANY = MUTATIONS_PER_COMMAND_MAX + 4
@@ -257,7 +256,7 @@ async def prepare(made):
     return call
 
 
-async def run_all(send, reach_limit, nodes, level):
+async def run_all(send, reach_limit, nodes):
     """The effect of each write, and the records at the end."""
     logged, apply_once = {}, RecordStateMachine._apply_once
 
@@ -267,7 +266,7 @@ async def run_all(send, reach_limit, nodes, level):
             logged[position] = command.request_id.startswith(b"first/")
         return apply_once(machine, command, staged)
 
-    async with cluster(nodes, level=level) as made:
+    async with cluster(nodes) as made:
         node, call, effects = made.node(0), await prepare(made), {}
         leaders = {group: made.node(number) for number in range(nodes) for group in made.led_by(number)}
         at_leaders = [leaders[each].groups.state_machine(each) for each in map(group_of_partition, range(PARTITIONS))]
@@ -315,26 +314,24 @@ def differences(name, plain, with_id, *, finds_anchors):
 
 
 CROSS_PARTITION = ("transaction", "transaction of deletes")
-IN_CI = {("none", 1, FEATURE_LEVEL), ("full disk", 1, FEATURE_LEVEL), ("no room", 1, FINDS_ANCHOR_LEVEL - 1)}
+IN_CI = {("none", 1), ("full disk", 1), ("no room", 1)}
 RUNS = [
     pytest.param(*each, marks=pytest.mark.long if each in IN_CI else pytest.mark.exhaustive)
-    for each in (
-        (name, nodes, level) for name in LIMITS for nodes in (1, 3) for level in (FEATURE_LEVEL, FINDS_ANCHOR_LEVEL - 1)
-    )
+    for each in ((name, nodes) for name in LIMITS for nodes in (1, 3))
 ]
 
 
-@pytest.mark.parametrize(("limit_name", "nodes", "level"), RUNS)
+@pytest.mark.parametrize(("limit_name", "nodes"), RUNS)
 @virtual_time
-async def test_an_id_adds_only_its_notes(limit_name, nodes, level):
+async def test_an_id_adds_only_its_notes(limit_name, nodes):
     """Results and records are the same. A write that is refused before the log stores no note either."""
     reach_limit, refusal = LIMITS[limit_name]
-    plain, records = await run_all(without_id, reach_limit, nodes, level)
+    plain, records = await run_all(without_id, reach_limit, nodes)
     assert plain["set"].reasons == [refusal or ""]
     assert refusal == Reason.LOCKED or not any(Reason.LOCKED in each.reasons for each in plain.values())
     for send in (with_header, asking_for_anchors):
-        effects, records_with_ids = await run_all(send, reach_limit, nodes, level)
-        finds_anchors = send is with_header and level >= FINDS_ANCHOR_LEVEL
+        effects, records_with_ids = await run_all(send, reach_limit, nodes)
+        finds_anchors = send is with_header
         found = [
             f"{name} {difference}"
             for name in plain

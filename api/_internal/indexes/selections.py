@@ -12,7 +12,7 @@ def requested_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2
 
 
 def require_select(query: kv_pb2.GetByIndexRequest) -> None:
-    """Moves the match into `select`, which a node of an earlier release refuses instead of ignoring the options."""
+    """Moves the match into `select`, where nodes up to 0.11.0 require it if the query has options."""
     match query.WhichOneof("match"):
         case "equals":
             value = query.equals

@@ -1,7 +1,7 @@
-"""Encodes a request with a filter so that a node of an earlier release refuses it. Its *match* is its keys or values.
+"""Moves the *match* of a request with a filter, which is its keys or values, into the field `filtered` and back.
 
-Such a node ignores the field `filter`, and would return or delete too much. So the request has its match in `filtered`,
-where that node finds none. A gateway moves the match back before it does anything else.
+Nodes up to 0.11.0 require that form, so clients send it. A gateway accepts both, and moves the match back before it
+does anything else.
 """
 
 from copy import copy
@@ -35,12 +35,10 @@ def with_plain_match(request: Request) -> Request:
     >>> request.prefix, with_plain_match(request).prefix
     (b'', b'a')
     """
-    if bool(request.filter) != request.HasField("filtered"):
-        raise InvalidRequest(
-            Reason.QUERY_INVALID, "a request with a `filter`, and no other, has its match in `filtered`"
-        )
-    if not request.filter:
+    if not request.HasField("filtered"):
         return request
+    if not request.filter:
+        raise InvalidRequest(Reason.QUERY_INVALID, "only a request with a `filter` has its match in `filtered`")
     plain = copy(request)  # REST sends its request again for the next page
     plain.ClearField("filtered")
     if isinstance(plain, kv_pb2.GetByIndexRequest):
@@ -54,7 +52,7 @@ def with_plain_match(request: Request) -> Request:
 
 def with_plain_query(request: kv_pb2.DeleteMatchesRequest) -> kv_pb2.DeleteMatchesRequest:
     """Applies `with_plain_match` to the query of a deletion."""
-    if not request.query.filter and not request.query.HasField("filtered"):
+    if not request.query.HasField("filtered"):
         return request
     plain = copy(request)
     plain.query.CopyFrom(with_plain_match(request.query))

@@ -49,8 +49,6 @@ class NodeMatches(NamedTuple):
     """A bit for each field of a sort that none of its records has."""
     index_has_all_matches: bool = False
     """A sort by the index of an optional field did not have to scan for matches without an entry."""
-    may_miss_ascending: bool = False
-    """The node runs 0.6.0 or earlier, whose sort by such an index is complete only in descending order."""
 
 
 class Page(NamedTuple):

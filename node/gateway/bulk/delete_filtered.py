@@ -103,7 +103,7 @@ class FilteredDeletes:
         criteria, limits = request.criteria, self._scatter_gather.limits
         if not criteria.filter:  # often a variable that was not set
             raise invalid_filter("a delete needs a filter; {} matches all records")
-        check_criteria(criteria, topology, limits)
+        check_criteria(criteria, limits)
         wanted = parse_filter(criteria.filter)
         recheck = Recheck.of((), wanted)
         identity = [wanted.identity.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]

@@ -20,9 +20,9 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...query.execution.counts import can_move, counts_pages
+from ...query.execution.counts import can_move
 from ...query.execution.index_pages import page_spec
-from ...query.execution.key_walk import KeyWalk, SweepPosition, is_walk
+from ...query.execution.key_walk import KeyWalk, SweepPosition
 from ...query.execution.pipeline import Pipeline
 from ...query.execution.pipeline_types import QueryContext, QuerySelection, plan_checksum
 from ...query.planning.planner import Planner
@@ -64,7 +64,7 @@ class MatchDeletes:
             selection = QuerySelection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
             if not request.dry_run:
                 return await self._delete_and_find_next(request, selection, context)
-            if is_walk(request, topology):
+            if request.walk:
                 return await self._list_keys(request, selection, context)
             return await self._count_matches(request, selection, context)
 
@@ -106,8 +106,8 @@ class MatchDeletes:
         # After the end of the index, sweep for the records that have moved.
         if sweep is not None and not keys:
             walk = KeyWalk(scatter_gather=self._scatter_gather, selection=selection, deadline=deadline, limits=limits)
-            keys, reached = await walk.next_keys(sweep.as_walk(walk.prefixes))
-            sweep = None if reached is None else SweepPosition.of(reached, walk.prefixes)
+            keys, reached = await walk.next_keys(sweep.as_walk())
+            sweep = None if reached is None else SweepPosition.of(reached)
 
         if not keys and not index_token and sweep is None:
             return kv_pb2.DeleteMatchesResponse(count=count)
@@ -150,16 +150,13 @@ class MatchDeletes:
     ) -> kv_pb2.DeleteMatchesResponse:
         """A dry run that counts the next matches, each record once."""
         plan, token = _matching_once(selection.plan), request.page_token
-        checksum = plan_checksum(plan, "count", request.key_prefix)
-        if counts_pages(selection, context.topology, token, checksum):
+        if not can_move(plan.spec):
             checksum = plan_checksum(plan, request.query.WhichOneof("match") or "")
             spec = page_spec(plan, self._scatter_gather.limits.page_items_max, token, checksum)
             page = (await self._pipeline.page(selection, spec, context)).page
-            return kv_pb2.DeleteMatchesResponse(
-                count=len(page.matches),
-                next_page_token=page_token.after_page(page, checksum),
-                inexact=can_move(plan.spec) and (page.more or bool(token) or selection.hides_keys),
-            )
+            next_token = page_token.after_page(page, checksum)
+            return kv_pb2.DeleteMatchesResponse(count=len(page.matches), next_page_token=next_token)
+        checksum = plan_checksum(plan, "count", request.key_prefix)
         counted = replace(selection, plan=plan, hides_keys=not context.sees_all)
         found = await self._pipeline.count(counted, context, token, checksum)
         return kv_pb2.DeleteMatchesResponse(

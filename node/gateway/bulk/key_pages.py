@@ -51,7 +51,7 @@ class PendingKeys(msgspec.Struct, array_like=True):
     """The content of a page token: the (anchor, key) pairs to change, and the token of the `following` matches.
 
     After the last of these pages, `sweep` says how the deletion goes on. `rebuilt_ids` has, for each condition, the id
-    in the stored name of the index that has found the keys. Tokens of release 0.2.0 lack both.
+    in the stored name of the index that has found the keys.
     """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]

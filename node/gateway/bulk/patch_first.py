@@ -264,7 +264,7 @@ class FirstPatches:
         criteria, limits = request.criteria, self._limits
         if not criteria.filter:  # often a variable that was not set
             raise invalid_filter("a patch needs a filter; {} matches all records")
-        check_criteria(criteria, topology, limits)
+        check_criteria(criteria, limits)
         limits.check_request_id(request.request_id)
         checked_ttl(request.edits.new_ttl_ms)
         wanted = parse_filter(criteria.filter)

@@ -63,7 +63,7 @@ class MatchPatches:
     ) -> queries_pb2.PatchMatchesResponse:
         """Patch one page of matches. Raises as `Planner.run_criteria`, and Incomplete if it should be repeated."""
         criteria, limits = request.criteria, self._scatter_gather.limits
-        check_criteria(criteria, topology, limits)
+        check_criteria(criteria, limits)
         recheck, checksum = self._identified(request, topology, user)
         # The first page changes nothing, and a run that any gateway has accepted must be able to end.
         if not request.page_token and (refusal := await names_refusal([request.edits])):

@@ -49,7 +49,7 @@ class Aggregates:
         """Return the next subtotals. Raises RECORD_NOT_AGGREGATABLE, and as the planner and `ScatterGather.gather`."""
         limits = self._scatter_gather.limits
         criteria = request.criteria
-        check_criteria(criteria, topology, limits)
+        check_criteria(criteria, limits)
         check_aggregation_lists(request, limits)
         if (size := request.aggregation.ByteSize()) > AGGREGATION_BYTES_MAX:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)

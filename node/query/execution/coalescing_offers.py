@@ -4,7 +4,6 @@ The response to a coalesced query is divided by value, so the plan must find and
 """
 
 from ....api._internal.filters.conditions import Compare, OneOf
-from ....ring.feature_levels import SELECTION_LEVEL
 from .pipeline_types import QueryContext, QuerySelection
 
 
@@ -23,10 +22,9 @@ def may_be_coalesced(selection: QuerySelection, context: QueryContext) -> bool:
             return False
         if 0 in definition.descending:  # clients compare the stored values of the first field with their own
             return False
-    is_enabled = context.topology.feature_level >= SELECTION_LEVEL
     is_get_by_index = selection.criteria_prefix is None  # only a Query has criteria, and so their key prefix
     is_allowed = context.sees_all or is_get_by_index
-    return is_enabled and is_allowed and bool(plan.spec.source.index) and not selection.has_tag
+    return is_allowed and bool(plan.spec.source.index) and not selection.has_tag
 
 
 def _may_share_entries(selection: QuerySelection) -> bool:

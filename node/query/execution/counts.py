@@ -31,12 +31,9 @@ from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api._internal.wire.positions import Natural, position_in, token_of
 from ....api.limits import KIB
-from ....ring.feature_levels import SCAN_COUNTS_LEVEL, WALKS_LEVEL
-from ....ring.topology import Topology
 from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
 from ...reading.pair_counts import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
 from ...router.records import incomplete_error
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.readable_groups import max_behind_ms
@@ -84,25 +81,9 @@ def can_move(spec: QuerySpec) -> bool:
     return spec.source.before_keys is None
 
 
-def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
-    """Whether a count that ends within a group needs a `Begun`, which nodes understand from WALKS_LEVEL on."""
-    return can_move(spec) and topology.feature_level >= WALKS_LEVEL
-
-
-def counts_pages(selection: QuerySelection, topology: Topology, token: bytes, checksum: bytes) -> bool:
-    """Whether to count by reading pages of matches, as release 0.3.0 did. Otherwise tokens have the `checksum`."""
-    if token:
-        return not page_token.belongs_to(token, checksum)
-    return not must_be_continued(selection.plan.spec, topology)
-
-
-def is_aggregated(spec: QuerySpec, topology: Topology, token: bytes, checksum: bytes) -> bool:
-    """Whether a count uses `aggregated_count`. One that has begun continues in the same way."""
-    if spec.source.index or spec.test.filter is None:
-        return False
-    if token:
-        return _is_struct(page_token.decode_position(token, checksum))
-    return topology.feature_level >= SCAN_COUNTS_LEVEL
+def is_aggregated(spec: QuerySpec) -> bool:
+    """Whether a count uses `aggregated_count`."""
+    return not spec.source.index and spec.test.filter is not None
 
 
 async def aggregated_count(
@@ -113,9 +94,7 @@ async def aggregated_count(
     token: bytes,
     checksum: bytes,
 ) -> QueryResult:
-    """Counts the next records of every node. Raises InvalidRequest, Unsupported, and as `ScatterGather.gather`."""
-    if context.topology.feature_level < SCAN_COUNTS_LEVEL:  # an earlier leader would count outside of the key range
-        raise not_enabled(SCAN_COUNTS_LEVEL, context.topology.feature_level)
+    """Counts the next records of every node. Raises InvalidRequest, and as `ScatterGather.gather`."""
     progress = Progress.decode(token, checksum, scatter_gather.limits) if token else Progress()
     aggregate = AggregateSpec(Aggregation((), ()), selection.key_prefix, spec.test.hash_tag, progress.after)
     found = await next_subtotals(scatter_gather, selection.plan, aggregate, progress, context.reading, context.deadline)
@@ -163,7 +142,7 @@ async def count_page(
     may_be_hidden = len(spec.test.key_prefixes) > 1  # the last pair; only a `Begun` is padded
     if not end.last:
         token = _token_at(groups[len(counts) :], checksum)
-    elif end.mark and not after and (may_be_hidden or must_be_continued(spec, context.topology)):
+    elif end.mark and not after and (may_be_hidden or can_move(spec)):
         token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
     else:
         until = end.last

@@ -36,7 +36,6 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import KIB, Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import CROSS_SHARD_QUERIES_LEVEL, READ_TOKENS_LEVEL
 from ....ring.topology import Topology
 from ...reading.queries import RANGES_MAX, projected
 from ...router.records import fill_record, is_stale
@@ -44,7 +43,6 @@ from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...runtime.event_loop import next_idle_slice
 from ...runtime.slices import ITEM_WORK, with_pauses
 from ...statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
 from ...statemachine.range_checks import PartitionDigests
 from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
@@ -209,9 +207,6 @@ class GuardedQueries:
     ) -> queries_pb2.QueryResponse:
         """Run the query. Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and the gather."""
         tag = tag_of_shard(request.criteria)
-        needed_level = READ_TOKENS_LEVEL if tag else CROSS_SHARD_QUERIES_LEVEL
-        if topology.feature_level < needed_level:
-            raise not_enabled(needed_level, topology.feature_level)
         check_guarded(request, self._scatter_gather.limits)
         criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
         criteria.MergeFrom(request.criteria)

@@ -24,11 +24,9 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
-from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...router.records import fill_record
 from ...statemachine.encoding import decode_row
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
 from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
 from ..large_queries import QueryWeight
@@ -37,7 +35,7 @@ from ..planning.selection_ranges import bounds_of_keys, fields_of
 from .coalescing_offers import may_be_coalesced
 from .counts import count_page
 from .entry_walk import next_entries
-from .key_walk import WalkPosition, is_walk
+from .key_walk import WalkPosition
 from .pipeline import Pipeline
 from .pipeline_types import QueryContext, QuerySelection, has_claims, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
@@ -218,9 +216,9 @@ async def _count_or_walk(
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
     """Fill the response with one page of a count. With `walk`, list the entries instead, for the client to count."""
-    selection = _within_counted_prefix(selection, request, context.topology, pipeline.scatter_gather.limits)
+    selection = _within_counted_prefix(selection, request, pipeline.scatter_gather.limits)
     response.is_within_prefix = bool(request.counted_prefix)
-    if is_walk(request, context.topology):
+    if request.walk:
         await _list_entries(pipeline, request, selection, context, response)
         return
     plan = selection.plan
@@ -251,19 +249,13 @@ def _grouping_of(request: kv_pb2.GetByIndexRequest, plan: Plan) -> Grouping:
 
 
 def _within_counted_prefix(
-    selection: QuerySelection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits
+    selection: QuerySelection, request: kv_pb2.GetByIndexRequest, limits: Limits
 ) -> QuerySelection:
-    """Restrict a count to the keys that have the counted prefix and that the user may read.
-
-    Raises Unsupported below WALKS_LEVEL, because a node of an earlier release would count the other keys too. A request
-    with a page token is let through: the gateway that made the token has already seen that level.
-    """
+    """Restrict a count to the keys that have the counted prefix and that the user may read."""
     if request.counted_prefix:
         limits.check_key(request.counted_prefix)
     elif not selection.hides_keys:
         return selection
-    if topology.feature_level < WALKS_LEVEL and not request.page_token:
-        raise not_enabled(WALKS_LEVEL, topology.feature_level)
     spec = selection.plan.spec
     prefixes = common_prefixes(spec.test.key_prefixes if selection.hides_keys else [b""], request.counted_prefix)
     spec = spec.with_test(key_prefixes=prefixes)

@@ -16,10 +16,7 @@ from ....api._internal.wire import page_token
 from ....api._internal.wire.hash_tags import has_hash_tag
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api._internal.wire.positions import Natural
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.feature_levels import WALKS_LEVEL
-from ....ring.topology import Topology
-from ...reading.queries import FILTERS_MAX
+from ....api.proto.ringhold.v1 import queries_pb2
 from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from ..planning.criteria_planning import QueryPlan
@@ -49,11 +46,9 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
 
 class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
-    """A walk's position in a token of DeleteMatches: `walk`, after the four fields that release 0.3.0 uses.
+    """A walk's position in a token of DeleteMatches. Gateways of 0.11.0 read and write this layout.
 
-    `done` counts the passed groups, and `span` those that the next read asks. With a span of 0 the next group is
-    scanned: the keys after `last_key` under the prefix with the number `prefix`, and then the later prefixes.
-    Each translation may go back, and never skips a key. A deletion does not mind meeting a key twice.
+    They omit `walk` at the start of a sweep, which `done` and `span` then describe. `prefix` and `last_key` are unused.
     """
 
     done: Natural
@@ -63,28 +58,14 @@ class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
     walk: WalkPosition | None = None
 
     @classmethod
-    def of(cls, walk: WalkPosition, prefixes: Sequence[bytes]) -> "SweepPosition":
-        if not walk.must_scan or walk.span > 1:
-            return cls(walk.done, walk.span, walk=walk)
-        left = (place for place, each in enumerate(prefixes) if each >= walk.last_key[: len(each)])
-        return cls(walk.done, 0, next(left, len(prefixes)), walk.last_key, walk)
+    def of(cls, walk: WalkPosition) -> "SweepPosition":
+        return cls(walk.done, walk.span, walk=walk)
 
-    def as_walk(self, prefixes: Sequence[bytes]) -> WalkPosition:
-        if self.walk is not None:
-            return self.walk
-        if self.span:
-            return WalkPosition(self.done, self.span)
-        before = [each[:-1] for each in prefixes[self.prefix :]]
-        if not before:
-            return WalkPosition(self.done + 1, 1)
-        return WalkPosition(self.done, 1, min([self.last_key or before[0], *before[1:]]), must_scan=True)
-
-
-def is_walk(
-    request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest | kv_pb2.GetByIndexRequest, topology: Topology
-) -> bool:
-    """Whether to honor `walk`. Below its level it is ignored, unless a token shows that another gateway has begun."""
-    return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
+    def as_walk(self) -> WalkPosition:
+        """Raises InvalidRequest."""
+        if self.walk is None and not self.span:
+            raise page_token.damaged_token()
+        return self.walk or WalkPosition(self.done, self.span)
 
 
 class KeyWalk:
@@ -160,8 +141,7 @@ class KeyWalk:
         test = self._spec.test
         if test.once:  # then they end with the selection itself
             return test.where
-        # Release 0.3.0 takes no more. That only lets more keys through to a deletion, which tests all conditions.
-        return [selected_entries(self._spec), *test.where][:FILTERS_MAX]
+        return [selected_entries(self._spec), *test.where]
 
     async def _read_by_key(
         self, groups: Sequence[int], spec: QuerySpec, before_keys: bytes, position: WalkPosition

@@ -10,8 +10,6 @@ from typing import NamedTuple
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import OFFSET_MAX, edge_after
 from ....api.limits import Limits
-from ....ring.feature_levels import SORT_LEVEL
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..planning.selection_ranges import invalid
@@ -26,12 +24,10 @@ class Skipped(NamedTuple):
     left: int
 
 
-def check_offset(offset: int, feature_level: int) -> None:
-    """Check an offset. Raises InvalidRequest, and Unsupported while some gateway would ignore it in a token."""
+def check_offset(offset: int) -> None:
+    """Raises InvalidRequest if the offset is too large."""
     if offset > OFFSET_MAX:
         raise invalid(f"the offset is {offset:,}, at most {OFFSET_MAX:,} are allowed: continue with page tokens")
-    if feature_level < SORT_LEVEL:
-        raise not_enabled(SORT_LEVEL, feature_level)
 
 
 async def page_after(

@@ -19,13 +19,13 @@ from ....api._internal.wire.merge import Page
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
-from ....ring.topology import Topology, partition_of_group
+from ....ring.topology import partition_of_group
 from ...router.records import is_stale
 from ...statemachine.query_spec import QuerySpec
 from ..large_queries import NoTurn
 from ..leader.readable_groups import without
 from ..planning.plans import PageRequest, groups_of
-from .counts import must_be_continued
+from .counts import can_move
 from .pipeline_types import QueryContext, QueryResult
 from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec, with_budget
 
@@ -46,11 +46,7 @@ SHARES_CACHED_MAX = 8
 """A small cache suffices, because the partitions that a node leads seldom change."""
 
 
-def offers_shares(
-    request: PageRequest | queries_pb2.QueryRequest,
-    topology: Topology,
-    user: Permissions | None,
-) -> bool:
+def offers_shares(request: PageRequest | queries_pb2.QueryRequest, user: Permissions | None) -> bool:
     """Whether the caller may ask for shares. Raises InvalidRequest if it has asked for one that it can't have.
 
     Where a share ends would reveal keys that a restricted user may not read. A limit of requests would count a page
@@ -93,7 +89,7 @@ async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Q
         raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
     if slices and weight is not None:
         weight.record(slices, len(groups), partitions)
-    if counts and counts[-1].last and must_be_continued(spec, context.topology):
+    if counts and counts[-1].last and can_move(spec):
         counts = counts[:-1]  # the client's token could not say which state of the partition was counted
     if counts or refused:
         # A node counts the groups with a lease before those that it has had to confirm.

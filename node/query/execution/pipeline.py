@@ -43,10 +43,6 @@ from .unique_values import PageSettler, unique_values
 from .visible_matches import visible_page
 
 
-class LeaderNotUpgraded(Exception):
-    """A leader of an earlier release may have missed matches, so the query must be sorted without its index."""
-
-
 class Pipeline:
     """Reads the pages of one gateway. Methods raise CatalogDiffers for the planner, and as `ScatterGather.gather`."""
 
@@ -130,7 +126,7 @@ class Pipeline:
         Usually the leaders count, and counts.py adds up their numbers. The other routes are those of `page`.
         """
         spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
-        runs_as_aggregate = is_aggregated(spec, context.topology, token, checksum)
+        runs_as_aggregate = is_aggregated(spec)
 
         wants_partial_result = bool(context.shares)
         if wants_partial_result:
@@ -206,9 +202,6 @@ class Pipeline:
         found = await self._merged(selection, spec, context)
         assert found.gathered is not None, "the partitions were asked"
         found.sorted_parts = found.gathered.answers
-        is_ascending_by_index = sorting.index is not None and not sorting.descending
-        if is_ascending_by_index and any(answer.may_miss_ascending for answer in found.sorted_parts):
-            raise LeaderNotUpgraded
         if sorted_records(sorting, found.sorted_parts) > sorting.examined_max:
             raise too_many_to_sort(sorting.examined_max)
         if sorting.index is None:  # else each leader has a budget for its page

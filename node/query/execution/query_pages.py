@@ -37,13 +37,11 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import COVERED_COUNTS_LEVEL, SORT_LEVEL
 from ....ring.topology import Topology
 from ...reading.projection import PATHS_MAX
 from ...router.records import fill_record, is_stale
 from ...runtime.slices import with_pauses
 from ...statemachine.encoding import decode_row
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, Bounds, bounds_from
 from ..large_queries import QueryWeight
@@ -56,12 +54,11 @@ from ..planning.plans import Plan, Reading
 from ..planning.selection_ranges import check_paths, invalid
 from ..planning.sort_planning import PlannedSort, SortOptions
 from .coalescing_offers import may_be_coalesced
-from .counts import can_move, counts_pages
-from .key_walk import is_walk
+from .counts import can_move
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
 from .partial_results import NO_SHARE
-from .pipeline import LeaderNotUpgraded, Pipeline
+from .pipeline import Pipeline
 from .pipeline_types import (
     QueryContext,
     QueryResult,
@@ -133,13 +130,13 @@ class QueryService:
         """Return one page of records, of their count, or of a key walk. Raises as the planner and `Pipeline`."""
         reading = Reading(is_stale(request.consistency), weight=weight)
         context = QueryContext(topology, deadline, user, reading, request.shares, request.explain)
-        if is_walk(request, topology):
+        if request.walk:
             walk = partial(self._walk, request, context)
             preferences = Preferences(reading=reading, accepts_gap_refusal=True)
             return await self._planner.run_criteria(
                 request.criteria, topology, deadline, user, walk, preferences=preferences
             )
-        order, cursor, checksum = _parse_request(request, topology, self._pipeline.scatter_gather.limits)
+        order, cursor, checksum = _parse_request(request, self._pipeline.scatter_gather.limits)
         sort = sort_options(request, cursor)
         preferences = Preferences(
             order=order,
@@ -151,11 +148,7 @@ class QueryService:
         )
         answer = partial(self._answer, QueryCall(request, context, cursor, checksum))
         run = partial(self._planner.run_criteria, request.criteria, topology, deadline, user, answer)
-        try:
-            return await _run_or_scan(run, preferences, request)
-        except LeaderNotUpgraded:
-            without_index = preferences._replace(sort=sort and sort._replace(may_use_index=False))
-            return await _run_or_scan(run, without_index, request)
+        return await _run_or_scan(run, preferences, request)
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, context: QueryContext, planned: QueryPlan
@@ -184,7 +177,7 @@ class QueryService:
                 definition = access.definition
                 response.claims.MergeFrom(_claims_of(plan.spec.source.index, definition.fields, definition.descending))
         if request.count_only:
-            selection = await self._marked_if_covered(selection, planned, call.context.topology)
+            selection = await self._marked_if_covered(selection, planned)
             found = await self._count_page(call, selection, planned.choice, response)
         else:
             found = await self._records_page(call, selection, first_page, sort, response)
@@ -199,11 +192,9 @@ class QueryService:
             explain_sort(response, sort)
         return response
 
-    async def _marked_if_covered(
-        self, selection: QuerySelection, planned: QueryPlan, topology: Topology
-    ) -> QuerySelection:
+    async def _marked_if_covered(self, selection: QuerySelection, planned: QueryPlan) -> QuerySelection:
         """If the index entries alone prove the filter, let the leaders count them in larger pages, without records."""
-        if planned.access is None or selection.claim_names or topology.feature_level < COVERED_COUNTS_LEVEL:
+        if planned.access is None or selection.claim_names:
             return selection
         if not await with_pauses(is_covered(planned.filter, planned.access)):
             return selection
@@ -217,10 +208,9 @@ class QueryService:
         """Fill the response with one page of a count. In a count's cursor, `edge` holds the token of counts.py."""
         position, context = call.cursor.edge, call.context
         checksum = plan_checksum(selection.plan, "count")
-        if selection.hides_keys and counts_pages(selection, context.topology, position, checksum):
+        if selection.hides_keys and not can_move(selection.plan.spec):
             found = await self._pipeline.page(selection, self._page_spec(call, selection.plan), context)
             found.count = len(found.page.matches)
-            found.is_inexact = can_move(selection.plan.spec)  # even one page can consist of several reads
             next_position = edge_after(found.page, descending=False)
         else:
             found = await self._pipeline.count(selection, context, position, checksum)
@@ -346,9 +336,7 @@ class QueryService:
         )
 
 
-def _parse_request(
-    request: queries_pb2.QueryRequest, topology: Topology, limits: Limits
-) -> tuple[Order, QueryCursor, bytes]:
+def _parse_request(request: queries_pb2.QueryRequest, limits: Limits) -> tuple[Order, QueryCursor, bytes]:
     """Return the order, the cursor at which the page begins, and the tokens' checksum. Raises for a bad request."""
     if request.fields:
         check_query_lists(request, limits)
@@ -362,11 +350,9 @@ def _parse_request(
     checksum = _token_checksum(request, order)
     cursor = position_in(request.page_token, checksum, QueryCursor) if request.page_token else QueryCursor()
     if request.offset or cursor.skip:
-        check_offset(max(request.offset, cursor.skip), topology.feature_level)
+        check_offset(max(request.offset, cursor.skip))
         skip = cursor.skip if request.page_token else request.offset
         cursor = replace(cursor, skip=0 if request.start_at else skip)  # `start_at` lies after the skipped matches
-    if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
-        raise not_enabled(SORT_LEVEL, topology.feature_level)
     if request.shares and cursor.is_backward:
         raise invalid("there are no shares of a previous page: ask without `shares`")
     return order, cursor, checksum

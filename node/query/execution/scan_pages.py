@@ -24,7 +24,6 @@ from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between,
 from ..large_queries import QueryWeight
 from ..planning.plans import Plan, groups_of, reading_of
 from ..planning.request_filters import filter_of
-from .counts import is_aggregated
 from .pipeline import Pipeline
 from .pipeline_types import QueryContext, QuerySelection, page_limit, plan_checksum
 from .responses import describe, fill_messages, fill_stored
@@ -54,7 +53,7 @@ def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> 
     spec = QuerySpec(
         source=Source(NO_INDEX, selected_keys(request)),
         limits=PageLimits(limits.page_counted_max, limits.page_bytes_max, limits.page_examined_max),
-        test=RecordTest(filter=filter_of(request, topology)),
+        test=RecordTest(filter=filter_of(request)),
     )
     return QuerySelection(
         Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None
@@ -66,10 +65,6 @@ async def _count(
 ) -> kv_pb2.ScanResponse:
     plan, token = selection.plan, request.page_token
     checksum = plan_checksum(plan, "count" + segment_name(request))
-    if token and selection.has_tag and not is_aggregated(plan.spec, context.topology, token, checksum):
-        group = int.from_bytes(page_token.decode_position(token, checksum)[: page_token.GROUP_BYTES])
-        if group not in plan.groups:  # the token is from an earlier release, which counts in all partitions
-            selection = QuerySelection(plan._replace(groups=groups_of(context.topology)))
     found = await pipeline.count(selection, context, token, checksum)
     response = kv_pb2.ScanResponse(next_page_token=found.count_token)
     describe(response, found, plan, context.topology, checksum)

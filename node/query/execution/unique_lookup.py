@@ -40,7 +40,7 @@ COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 """Beyond this many cached index ids, most belong to dropped indexes, so the cache is cleared."""
 
 UNANSWERED_MAX = 3
-"""After this many empty answers, the claim's only replica is damaged, or its leader runs version 0.3.0."""
+"""After this many empty answers, the claim's only replica is damaged."""
 
 ClaimAnswer: TypeAlias = ValueHolder | RingholdError | None
 """What the leader of a claim answers: the holder, a transient error, or nothing."""

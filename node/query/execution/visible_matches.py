@@ -36,7 +36,7 @@ async def visible_page(
     passed = b""
     while True:
         page = await read(query)
-        # Nodes of release 0.1.0 don't know the prefixes.
+        # Leaders have skipped the hidden keys. Permissions are too important to depend on that alone.
         matches += [match for match in page.matches if has_key_prefix(match[0], spec.test.key_prefixes)]
         shown = truncate_to_bytes(matches[: spec.limits.matches_max], spec.limits.bytes_max)
         if len(shown) == len(matches) and not page.more:

@@ -17,7 +17,7 @@ from .narrowing import narrowed
 from .readable_groups import ViewedGroups
 
 INDEX_HAS_GAPS = "the index may lack records that match $ne: null"
-"""Gateways recognize the refusal by these words, with which leaders of release 0.6.0 begin it too."""
+"""Gateways recognize the refusal by these words, so they must stay the same in all releases that run together."""
 
 
 def may_be_refined(spec: QuerySpec) -> bool:

@@ -1,7 +1,7 @@
 """Lets a sort outlive the attempt that has asked for it, so that a retry waits for it instead of starting over.
 
-Stale reads, earlier releases and clients with a fixed attempt timeout end an attempt after a few seconds. All
-attempts of a call have the same sort id, through any gateway. The sort began within that call, so it is fresh (P4).
+Stale reads and clients with a fixed attempt timeout end an attempt after a few seconds. All attempts of a call
+have the same sort id, through any gateway. The sort began within that call, so it is fresh (P4).
 
 The caller may also have gone for good. So a sort for which nobody waits is first *suspended*, which costs no CPU time,
 and later cancelled.

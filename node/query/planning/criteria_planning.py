@@ -24,10 +24,8 @@ from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
-from ....ring.feature_levels import GAPLESS_INDEXES_LEVEL, INDEXED_SORTS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...reading.queries import RANGES_MAX
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
 from ...statemachine.query_spec import (
@@ -61,7 +59,6 @@ from .selection_ranges import bounds_of_keys, invalid
 from .sort_planning import (
     PlannedSort,
     SortOptions,
-    before_sorts,
     best_sort_index,
     is_for_lack_of_index,
     planned_sort,
@@ -71,7 +68,6 @@ from .sort_planning import (
 SCAN = 0
 """The `choice` of a plan without an index."""
 
-WITH_SHORT_LISTS = Scope(ranges_max=RANGES_MAX)
 
 NEARBY_INDEXES_MAX = 64
 """The most indexes that are examined to explain why none serves a query."""
@@ -102,23 +98,17 @@ class Wanted(NamedTuple):
     order: Order
     choice: positions.Choice | None
     user: Permissions | None
-    has_unions: bool = True
-    """Whether all leaders can unite indexes, and read long lists of ranges."""
     has_indexed_sorts: bool = False
     reads_not_null: bool = False
     """Whether a whole index may serve `$ne: null`."""
     counted_order: Order = NO_ORDER
 
     @property
-    def scope(self) -> Scope:
-        return WHOLE_RECORD if self.has_unions else WITH_SHORT_LISTS
-
-    @property
     def may_unite(self) -> bool:
-        """Whether an `$or` may use several indexes. A token with a union shows that the feature level allows it."""
+        """Whether an `$or` may use several indexes. Later pages keep the choice of the first."""
         if self.choice is not None:
             return isinstance(self.choice, tuple)
-        return self.has_unions and has_branches(self.filter)
+        return has_branches(self.filter)
 
     @property
     def may_scan(self) -> bool:
@@ -127,7 +117,7 @@ class Wanted(NamedTuple):
 
     @property
     def root(self) -> Scope:
-        return self.scope.within(self.filter.root)
+        return WHOLE_RECORD.within(self.filter.root)
 
     @property
     def sorts_by_not_null(self) -> bool:
@@ -183,7 +173,7 @@ NO_PREFERENCES = Preferences()
 
 
 class CriteriaPlanning:
-    """The `Planning` of one call with criteria. Raises InvalidRequest and Unsupported.
+    """The `Planning` of one call with criteria. Raises InvalidRequest.
 
     `plan` reuses a cached equality, or else lets `choose` pick: an index, a union, None for a scan, or an error. If no
     index gives the order, it picks a source to sort instead. Before an error is final, `probe_for` asks the leaders
@@ -199,18 +189,11 @@ class CriteriaPlanning:
         user: Permissions | None,
         preferences: Preferences,
     ) -> None:
-        parsed = check_criteria(criteria, topology, limits)
+        parsed = check_criteria(criteria, limits)
         order, choice, reading, self._sort, counted_order, accepts_gap_refusal = preferences
-        self._feature_level = topology.feature_level
-        has_unions = topology.feature_level >= UNIONS_LEVEL
-        may_use_index = self._sort is not None and self._sort.may_use_index
-        has_indexed_sorts = may_use_index and topology.feature_level >= INDEXED_SORTS_LEVEL
-        # A token shows that another gateway knows the level.
-        reads_not_null = accepts_gap_refusal and (topology.feature_level >= GAPLESS_INDEXES_LEVEL or choice is not None)
+        has_indexed_sorts = self._sort is not None and self._sort.may_use_index
         counted = parse_order([counted_order]) if counted_order else NO_ORDER
-        self._wanted = Wanted(
-            criteria, parsed, order, choice, user, has_unions, has_indexed_sorts, reads_not_null, counted
-        )
+        self._wanted = Wanted(criteria, parsed, order, choice, user, has_indexed_sorts, accepts_gap_refusal, counted)
         self._reading = reading or Reading()
         self._groups = asked_groups(criteria, topology)
         self._limits = limits
@@ -280,16 +263,13 @@ class CriteriaPlanning:
         wanted = self._wanted
         if not wanted.has_indexed_sorts or wanted.choice not in (None, SCAN):
             return False
-        return wanted.order.descending or (self._feature_level >= GAPLESS_INDEXES_LEVEL and wanted.sorts_by_not_null)
+        return wanted.order.descending or wanted.sorts_by_not_null
 
     def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
         """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
         wanted, refusal, unready = self._wanted, self._chosen, {**catalog.failed, **self._unready}
         if options.read_by:  # the token has chosen the source, so it has kept the indexes of the order out
             refusal = yield from choose(wanted._replace(choice=None), catalog, unready)
-        elif self._feature_level < SORT_LEVEL and isinstance(refusal, RingholdError):
-            self._chosen = before_sorts(refusal)
-            return wanted, None
         criteria = copy(wanted.criteria)
         criteria.allow_scan |= wanted.filter.is_empty
         unordered = wanted._replace(criteria=criteria, order=Order(descending=wanted.order.descending))
@@ -429,9 +409,9 @@ def choose(
     candidates = [each.definition for each in usable]
     ranking: Ranking = []
     if not isinstance(wanted.choice, tuple):
-        ranking = yield from catalog.filter_shapes.ranking(ids, candidates, wanted.filter, wanted.order, wanted.scope)
+        ranking = yield from catalog.filter_shapes.ranking(ids, candidates, wanted.filter, wanted.order, WHOLE_RECORD)
     if ranking and ids[ranking[0][0]] in unready:  # only the best is remembered
-        ranking = yield from ranked(candidates, wanted.filter, wanted.order, wanted.scope)
+        ranking = yield from ranked(candidates, wanted.filter, wanted.order, WHOLE_RECORD)
     if len(ranking) > 1 and (ambiguity := ambiguous_order(wanted.order, [access for _, access in ranking])):
         return ambiguity
     best = next((each for each in ranking if ids[each[0]] not in unready), None)
@@ -498,7 +478,7 @@ def _awaited(
     usable = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
     if all(each.id not in unready for each in usable):
         return None
-    ranking = yield from ranked([each.definition for each in usable], wanted.filter, wanted.order, wanted.scope)
+    ranking = yield from ranked([each.definition for each in usable], wanted.filter, wanted.order, WHOLE_RECORD)
     used = [usable[position] for position, _ in ranking[:1]]
     if wanted.may_unite and (united := (yield from _united(wanted, catalog, usable, ranking[0][1] if used else None))):
         used = list(united.known)
@@ -516,9 +496,7 @@ def _unserved(wanted: Wanted, catalog: KnownCatalog) -> Unserved:
         filter=wanted.filter,
         order=wanted.order,
         prefix=prefix,
-        outer=wanted.scope,
         definitions=nearby,
-        has_unions=wanted.has_unions,
         has_indexed_sorts=wanted.has_indexed_sorts,
         taken_names=names,
         reads_not_null=wanted.reads_not_null,
@@ -573,7 +551,7 @@ def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequen
     return spec
 
 
-def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: Limits) -> Filter:
+def check_criteria(criteria: queries_pb2.Criteria, limits: Limits) -> Filter:
     """Returns the parsed filter. Raises InvalidRequest."""
     parsed = parse_filter(criteria.filter or "{}")
     if len(criteria.prefix) > limits.key_bytes_max:

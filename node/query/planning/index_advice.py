@@ -25,9 +25,7 @@ from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
-from ....ring.feature_levels import UNIONS_LEVEL, VALUES_LEVEL
-from ...reading.queries import LISTED_RANGES_MAX
-from .field_bounds import ANY_VALUE, Scope, Values, values_of
+from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values, values_of
 from .index_choice import (
     CONDITION_WORK_BYTES,
     IMPLIED_CONVERSIONS,
@@ -75,9 +73,7 @@ class Unserved(NamedTuple):
     filter: Filter
     order: Order
     prefix: bytes
-    outer: Scope
     definitions: Sequence[IndexDefinition]
-    has_unions: bool
     has_indexed_sorts: bool = False
     taken_names: frozenset[str] = frozenset()
     reads_not_null: bool = False
@@ -95,7 +91,7 @@ class Unserved(NamedTuple):
         """
         if not self.has_indexed_sorts or len(self.order.fields) != 1:
             return True
-        if excludes_null(self.order.fields[0], self.outer.within(self.filter.root)):
+        if excludes_null(self.order.fields[0], WHOLE_RECORD.within(self.filter.root)):
             return not (self.order.descending or self.reads_not_null)
         return not (self.order.descending and self.filter.is_empty)
 
@@ -147,7 +143,7 @@ def _checked_advice(query: Unserved) -> Sliced[Advice]:
         suggested = _definition_of(step, query)
         if suggested is None or suggested in query.definitions:
             return Advice(advice.reasons)
-        if step.lacks_records or (yield from access_to(suggested, query.outer.within(query.filter.root), query.order)):
+        if step.lacks_records or (yield from access_to(suggested, WHOLE_RECORD.within(query.filter.root), query.order)):
             break
         query = query._replace(definitions=[*query.definitions, suggested])
         if (yield from _union_search(query).best(None)):
@@ -160,7 +156,7 @@ def _not_null_field(query: Unserved) -> IndexField | None:
     """A field whose index would serve the query by its `$ne: null`."""
     if not query.reads_not_null or query.order.fields:
         return None
-    root = query.outer.within(query.filter.root)
+    root = WHOLE_RECORD.within(query.filter.root)
     negated = [each.part for each in root.parts if isinstance(each, Not) and isinstance(each.part, Compare)]
     for condition in negated[:SUGGESTED_FROM_MAX]:
         (field,) = _compared_fields(condition, ())
@@ -186,17 +182,16 @@ def _union_search(query: Unserved) -> UnionSearch:
 
 def _advice_for(query: Unserved) -> Sliced[Advice]:
     """Advise one index for the whole filter if possible, and otherwise one for each branch of its `$or`."""
-    whole = yield from _advice_within(query.outer.within(query.filter.root), query)
+    whole = yield from _advice_within(WHOLE_RECORD.within(query.filter.root), query)
     if not has_branches(query.filter):
         return whole
     search = _union_search(query)
-    if (yield from search.best(None)) and not query.has_unions:
-        return Advice([f"The branches of $or can use different indexes from feature level {UNIONS_LEVEL} on"])
+    yield from search.best(None)
     if search.obstacle:
         return Advice([search.obstacle], whole.fields)
     if search.unserved is None:
         return whole
-    branch = yield from _advice_within(query.outer.within(search.unserved), query)
+    branch = yield from _advice_within(WHOLE_RECORD.within(search.unserved), query)
     if not search.has_served and (whole.fields or whole.reasons) and not _has_own_fields(branch, whole, query.order):
         return whole
     paths = ", ".join(sorted(map(path_text, paths_of(search.unserved)))[:SUGGESTED_FROM_MAX]) or "no field"
@@ -382,7 +377,7 @@ def obstacle_of(definition: IndexDefinition, root: Scope, order: Order, prefix: 
     if definition.rules == FIRST_RULES:
         obstacles.append("has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`")
     elif definition.rules < rules:
-        obstacles.append(f"reads no position in an array: at feature level {VALUES_LEVEL}, rebuild it")
+        obstacles.append("reads no position in an array: rebuild it")
     return ". ".join(f"{name} {each}" for each in obstacles)
 
 
@@ -393,13 +388,10 @@ def _too_many_values(definition: IndexDefinition, root: Scope, order: Order) -> 
     needed = access._replace(selected=access.selected[: access.order_place or 1])
     paths = " and ".join(each.path for each in definition.fields[: len(needed.selected)])
     kind = "values" if len(needed.selected) == 1 else "combinations of values"
-    problem = (
+    return (
         f"{named(definition)} serves at most {root.ranges_max} {kind} of {paths}, "
-        f"and the filter has {needed.range_count}"
+        f"and the filter has {needed.range_count}: divide them among several queries"
     )
-    if needed.range_count <= LISTED_RANGES_MAX:
-        return f"{problem}. From feature level {UNIONS_LEVEL} on it serves {LISTED_RANGES_MAX}"
-    return f"{problem}: divide them among several queries"
 
 
 def _shared_array(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:

@@ -8,12 +8,10 @@ from ....api.errors import Reason, RingholdError, error_for
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
-from ....ring.feature_levels import LATEST_RULES_LEVEL, SELECTION_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...router.records import is_stale
 from ...statemachine.catalog import READY
-from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Edges, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import NOTHING, Bounds, entry_range
 from .plans import (
@@ -40,9 +38,6 @@ DISAGREEMENTS_MAX = 3
 SHAPES_MAX = 512
 SHAPE_BYTES_MAX = 512
 """Limits on the cached query *shapes*: requests without their values. Larger ones are planned each time."""
-
-
-NEEDS_SELECT = "hash_tag, count_by_value, fields and explain need `select`"
 
 
 class NamedPlanning:
@@ -114,13 +109,13 @@ class SelectionPlanning(NamedPlanning):
 
     async def plan(self, catalog: KnownCatalog) -> Plan:
         request, topology = self._request, self._topology
-        self._check(request, topology)
-        self._shape = self._shape_of(request, topology, catalog.by_name)
+        self._check(request)
+        self._shape = self._shape_of(request, catalog.by_name)
         return self._with_values(request, topology, self._shape)
 
     def probe_for(self, error: RingholdError) -> Probe | None:
         is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
-        if self._shape is None or not is_by_definition or self._topology.feature_level < SELECTION_LEVEL:
+        if self._shape is None or not is_by_definition:
             return None
         spec = probe_of(self._shape.names, self._shape.declared)
         return Probe(asked_groups(self._request, self._topology)[:1], spec, self._reading())
@@ -128,33 +123,19 @@ class SelectionPlanning(NamedPlanning):
     def _reading(self) -> Reading:
         return Reading()
 
-    def _check(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> None:
+    def _check(self, request: kv_pb2.GetByIndexRequest) -> None:
         limits = self._limits
         check_lengths(request, limits)
         limits.check_index_name(request.index)
         if not request.WhichOneof("match"):
             raise invalid("the query has no value, prefix or range")
-        if topology.feature_level < SELECTION_LEVEL and any(
-            each.HasField("select") for each in (request, *request.where)
-        ):
-            raise not_enabled(SELECTION_LEVEL, topology.feature_level)
-        needs_select = request.hash_tag or request.count_by_value or request.fields
-        if needs_select and not request.HasField("select"):
-            raise invalid(NEEDS_SELECT)
         check_paths(request.fields)
-        for path in request.fields:
-            if (
-                "\\" in path and topology.feature_level < LATEST_RULES_LEVEL
-            ):  # an older leader would leave the field out
-                raise not_enabled(LATEST_RULES_LEVEL, topology.feature_level)
         if request.range.HasField("end") and is_reversed(request.range.start, request.range.end):
             raise invalid("the range ends before it starts")
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
             raise invalid("a hash tag is the part of a key between its braces, without them")
 
-    def _shape_of(
-        self, request: kv_pb2.GetByIndexRequest, topology: Topology, known: Mapping[str, KnownIndex]
-    ) -> PlanShape:
+    def _shape_of(self, request: kv_pb2.GetByIndexRequest, known: Mapping[str, KnownIndex]) -> PlanShape:
         limits = self._limits
         names = [request.index, *(each.index for each in request.where)]
         declared = {name: known[name] for name in names if name in known}
@@ -166,7 +147,7 @@ class SelectionPlanning(NamedPlanning):
                 matches_max=limits.page_examined_max if request.where or request.filter else limits.page_counted_max,
                 bytes_max=limits.page_bytes_max,
             ),
-            test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request, topology)),
+            test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request)),
             result=Output(fields=tuple(request.fields)),
         )
         return PlanShape(names, declared, spec)
@@ -197,14 +178,12 @@ class PagePlanning(SelectionPlanning):
     async def plan(self, catalog: KnownCatalog) -> Plan:
         request, topology = self._request, self._topology
         shapes = catalog.request_shapes
-        key = shape_key(request, topology)
+        key = shape_key(request)
         if key is None or (shape := shapes.get(key)) is None:
-            self._check(request, topology)
-            if request.explain and not request.HasField("select"):
-                raise invalid(NEEDS_SELECT)
+            self._check(request)
             if request.page_token:
                 check_intact(request.page_token)
-            shape = self._shape_of(request, topology, catalog.by_name)
+            shape = self._shape_of(request, catalog.by_name)
             if key is not None:
                 if len(shapes) >= SHAPES_MAX:
                     del shapes[next(iter(shapes))]
@@ -222,7 +201,7 @@ class PagePlanning(SelectionPlanning):
         return was_stale
 
 
-def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[bytes, int] | None:
+def shape_key(request: kv_pb2.GetByIndexRequest) -> bytes | None:
     """What first pages of equalities have in common if they differ only in the value. None for other queries.
 
     It has all other fields, so whatever `PagePlanning` has accepted for one of them holds for all.
@@ -233,7 +212,7 @@ def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[by
     request.equals = b""
     shape = request.SerializeToString()
     request.equals = value
-    return (shape, topology.feature_level) if len(shape) <= SHAPE_BYTES_MAX else None
+    return shape if len(shape) <= SHAPE_BYTES_MAX else None
 
 
 def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Sequence[int]:

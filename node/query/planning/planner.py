@@ -57,7 +57,7 @@ class Planner:
     """Plans the queries of one gateway, and caches the newest catalog that it has seen.
 
     Its methods return the answer to a plan that all partitions agree with: `answer` is called again with another plan
-    if it raises CatalogDiffers. They raise InvalidRequest, Unsupported, INDEX_NOT_READY, and as `answer`.
+    if it raises CatalogDiffers. They raise InvalidRequest, INDEX_NOT_READY, and as `answer`.
     """
 
     def __init__(self, scatter_gather: PartitionReader) -> None:

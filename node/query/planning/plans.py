@@ -122,7 +122,7 @@ class KnownCatalog:
         self.by_prefix = PrefixTable((each.definition.prefix, each) for each in self.lasting)
         self.failed = {each.entry.id: each for each in self.local.values() if each.state == FAILED}
         """The failed indexes by id. Only a later catalog version can repair them."""
-        self.request_shapes: dict[tuple[bytes, int], PlanShape] = {}
+        self.request_shapes: dict[bytes, PlanShape] = {}
         self.filter_shapes = FilterShapes()
         self.lookups: dict[Hashable, LookupPlan] = {}
 

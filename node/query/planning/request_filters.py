@@ -7,12 +7,11 @@ from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.slicing import Result, Sliced
 from ....api._internal.wire.filtered import Filterable
 from ....api.errors import Reason, error_for
-from ....ring.topology import Topology
 from ...runtime.event_loop import next_slice
 from ...runtime.slices import with_pauses
 
 
-def filter_of(request: Filterable, topology: Topology) -> Filter | None:
+def filter_of(request: Filterable) -> Filter | None:
     """The parsed filter; None if all records match. Raises InvalidRequest."""
     if not request.filter:
         return None

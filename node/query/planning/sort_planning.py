@@ -19,7 +19,6 @@ from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.wire.page_token import invalid_token
 from ....api.errors import Reason, RingholdError, error_for
 from ....api.limits import Limits
-from ....ring.feature_levels import SORT_LEVEL
 from ...statemachine.query_spec import SortIndex, Sorting
 from .field_bounds import Scope, values_of
 from .index_choice import Order, has_own_filter, is_sorted_by
@@ -117,15 +116,6 @@ def without_source(refusal: object, of_source: RingholdError) -> RingholdError:
         return refusal
     message = f"no index finds the records to sort: give allow_scan to read them all. Also, {refusal.message}"
     return error_for(refusal.reason, message, refusal.details)
-
-
-def before_sorts(refusal: RingholdError) -> RingholdError:
-    """The refusal below the level of sorts. It keeps its reason, by which clients know to try another index."""
-    if refusal.reason != Reason.INDEX_NEEDED:
-        return refusal
-    return error_for(
-        refusal.reason, f"nodes sort from feature level {SORT_LEVEL} on, and {refusal.message}", refusal.details
-    )
 
 
 def best_sort_index(

@@ -86,7 +86,7 @@ def page_fields(page: kv_pb2.ScanResponse | kv_pb2.GetByIndexResponse) -> Fields
 
 Inexact: TypeAlias = Annotated[
     bool,
-    Meta(description="Below feature level 4: a record that has moved in the index may count twice, or not at all."),
+    Meta(description="If true, a record that has moved in the index may count twice, or not at all."),
 ]
 
 

@@ -220,11 +220,6 @@ class MutationModel(OperationModel, kw_only=True):
         return {"key": key, "anchor": int(self.anchor or 0), "condition": condition or None}
 
 
-def wrapped(fields: Fields, *, needed: bool) -> Fields:
-    """Wrap the condition, so that earlier releases refuse a field that they would ignore. See kv.proto, `Condition`."""
-    return {**fields, "condition": {"wrapped": fields["condition"] or {}}} if needed else fields
-
-
 def ttl_ms(text: str) -> int:
     """Parse a TTL. It is 0 for a record that does not expire.
 
@@ -331,7 +326,7 @@ class SetJson(MutationModel, kw_only=True, tag="set"):
     keep_ttl: bool = False
 
     def as_operation(self, limits: Limits) -> kv_pb2.Operation:
-        fields = wrapped(self.fields(), needed=self.keep_ttl)
+        fields = self.fields()
         entries = (
             (name, json_value(value))
             for name, values in self.indexes.items()
@@ -354,7 +349,7 @@ async def put(call: RestCall, given: SetParameters) -> ResultJson:
         ttl_ms=ttl_ms(given.ttl),
         keep_ttl=given.keep_ttl,
         return_previous=given.return_previous,
-        **wrapped(given.fields(), needed=given.keep_ttl),
+        **given.fields(),
     )
     return await mutate(call, request)
 
@@ -387,7 +382,7 @@ class IncrementJson(MutationModel, kw_only=True, tag="increment"):
     ttl_s: Seconds | None = None
 
     def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
-        fields = wrapped(self.fields(), needed=self.ttl_s is not None)
+        fields = self.fields()
         return kv_pb2.Operation(increment={**fields, "delta": int(self.by), "ttl_ms": milliseconds(self.ttl_s)})
 
 
@@ -396,8 +391,8 @@ async def increment(call: RestCall, given: IncrementParameters) -> ResultJson:
 
     A missing record counts as 0, and gets the TTL. An existing record keeps its own TTL.
     """
-    fields = {**given.fields(), "delta": given.by, "ttl_ms": (ttl := ttl_ms(given.ttl))}
-    request = kv_pb2.IncrementRequest(return_previous=given.return_previous, **wrapped(fields, needed=ttl > 0))
+    fields = {**given.fields(), "delta": given.by, "ttl_ms": ttl_ms(given.ttl)}
+    request = kv_pb2.IncrementRequest(return_previous=given.return_previous, **fields)
     return await mutate(call, request)
 
 
@@ -497,7 +492,7 @@ def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
 
 
 def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
-    """The fields of a PatchRequest. A merge with sums of numbers keeps the form of feature level 2."""
+    """The fields of a PatchRequest. A merge with sums of numbers needs no `edits`, and a retry keeps that form."""
     edits = edits_of(changes)
     fields: Fields = {"ttl_ms": milliseconds(changes.ttl_s) if changes.keep_ttl else 0}
     has_edits = any(each.kind != kv_pb2.EDIT_KIND_ADD or each.operand.startswith(b'"') for each in edits.fields)

@@ -14,9 +14,8 @@ from support.earlier_indexes import gaps_are_not_tracked
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, Set
-from ringhold.node.query import wire
 from ringhold.node.query.execution import sort_warnings
-from ringhold.node.query.leader import indexed_sorts, sorting
+from ringhold.node.query.leader import indexed_sorts
 
 pytestmark = pytest.mark.long
 
@@ -131,19 +130,6 @@ async def test_not_null_sorts_an_array_by_the_elements_that_have_a_value(mixed):
         assert await keys_of(query(allow_scan=True)) == expected
         await client.create_index("by_b", fields=["a.b"])
         assert await by_pages(query, 2) == (expected, expected)
-
-
-@virtual_time
-async def test_ascending_not_null_is_complete_with_leaders_of_0_6(monkeypatch):
-    """They sort such an array as null, and do not say otherwise in their replies."""
-    monkeypatch.setattr(sorting, "excludes_null", lambda *_: False)
-    reply_type = wire.QueryReply
-    monkeypatch.setattr(wire, "QueryReply", lambda sorts_arrays_by_entries=False, **fields: reply_type(**fields))
-    async with client_of(3) as client:
-        await store(client, {str(n): {"a": [{"b": n}, 4] if n % 2 else {"b": n}} for n in range(24)})
-        await client.create_index("by_b", fields=["a.b"])
-        forward, _ = await by_pages(partial(client.query, {"a.b": {"$ne": None}}, order_by="a.b"), 2)
-        assert len(forward) == len(set(forward)) == 24
 
 
 @virtual_time

@@ -10,13 +10,12 @@ from uuid import UUID
 
 import pytest
 from client.queries.test_planned_queries import by_pages, keys_of, store
-from model.cluster import client_of, replaced
+from model.cluster import client_of
 from support.memory_engine import MemoryView
 from support.virtual_time import virtual_time
 
-from ringhold import Conflict, Index, InvalidRequest, Unsupported
+from ringhold import Conflict, Index, InvalidRequest
 from ringhold.node.reading import sparse_ranges
-from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -194,22 +193,6 @@ async def test_a_union_does_not_use_an_index_that_is_not_ready():
         while not build.done():
             assert sorted(await keys_of(client.query(wanted, allow_scan=True))) == [b"1", b"2"]
         assert (await client.query(wanted).explain()).indexes == ("a", "c")
-
-
-@virtual_time
-async def test_below_the_feature_level_the_errors_name_it():
-    async with client_of() as client:
-        await with_indexes(client)
-        with replaced("UNIONS_LEVEL", FEATURE_LEVEL + 1):
-            assert await keys_of(client.query({"a": {"$in": list(range(256))}}, prefix="r/", order_by="at"))
-            with pytest.raises(InvalidRequest, match="at most 256 values of a, and the filter has 257"):
-                await keys_of(client.query({"a": {"$in": list(range(257))}}, prefix="r/", order_by="at"))
-            with pytest.raises(InvalidRequest, match="different indexes from feature level"):
-                await keys_of(client.query(EITHER, prefix="r/"))
-            assert await keys_of(client.query(EITHER, prefix="r/", allow_scan=True)) == MATCHING
-            for call in (client.query, client.scan):
-                with pytest.raises(Unsupported):
-                    await keys_of(call(filter={"a": {"$in": [*FOLLOWED, 1]}}))
 
 
 @virtual_time

@@ -9,7 +9,6 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._core import page_calls
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
-from ringhold.node.query.execution import counts
 from ringhold.node.reading import aggregates
 
 pytestmark = pytest.mark.long
@@ -34,20 +33,17 @@ async def test_every_kind_of_selection_is_counted_across_pages():
         assert await client.query(hash_tag="t").count() == 21
 
 
-@pytest.mark.parametrize("begins_before_upgrade", [False, True])
 @virtual_time
-async def test_no_record_is_read_twice_unless_the_count_began_at_an_earlier_level(begins_before_upgrade, monkeypatch):
+async def test_no_record_is_read_twice():
     async with client_of(3, page_counted_max=3) as client:
         await store(client, DOCUMENTS)
         request = ScanRequest(filtered={"prefix": b""}, filter='{"even": true}', count_only=True)
-        with monkeypatch.context() as patch:
-            patch.setattr(counts, "SCAN_COUNTS_LEVEL", 1_000 if begins_before_upgrade else 0)
-            pages = [await sender_of(client).bulk_read(request, None)]
+        pages = [await sender_of(client).bulk_read(request, None)]
         while pages[-1].next_page_token:
             request.page_token = pages[-1].next_page_token
             pages.append(await sender_of(client).bulk_read(request, None))
         assert sum(each.count for each in pages) == 30
-        assert (sum(each.examined for each in pages) > len(DOCUMENTS)) == begins_before_upgrade
+        assert sum(each.examined for each in pages) <= len(DOCUMENTS)
 
 
 class Number(BaseModel):

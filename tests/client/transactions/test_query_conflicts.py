@@ -85,9 +85,10 @@ async def test_a_write_conflicts_only_if_its_record_is_in_the_ranges_before_or_a
             assert [await conflicts(client, each) for each in (then, otherwise)] == [expected] * 2, writes
 
 
-@pytest.mark.parametrize(("constant", "value"), [("PRECISE_CONFLICTS_LEVEL", 99), ("PREPARED_ENTRIES_MAX", 1)])
+@pytest.mark.parametrize(("constant", "value"), [("compares_ranges", lambda _: False), ("PREPARED_ENTRIES_MAX", 1)])
 @virtual_time
-async def test_any_write_to_the_shard_conflicts_below_the_feature_level_and_beyond_the_work_limit(constant, value):
+async def test_any_write_to_the_shard_conflicts_by_the_first_rule_and_beyond_the_work_limit(constant, value):
+    """Old logs have comparisons of ranges to which the leader has not added PRECISE_CONFLICTS."""
     with replaced(constant, value):
         async with hotel() as client:
             assert await conflicts(client, client.transact().then(Set("wallet", ""), Set(NEW, day(4))))

@@ -65,7 +65,7 @@ def check(data: bytes) -> None:
     except InvalidRequest:
         return
     root = Scope().within(parsed.root)
-    unserved = Unserved(parsed, order, data, Scope(), [definition], has_unions=True)
+    unserved = Unserved(parsed, order, data, [definition])
     assert finished(needs_index(unserved)).reason == "INDEX_NEEDED"
     if order.fields:
         with suppress(NotIndexable):

@@ -35,7 +35,6 @@ from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.transactions import Transactions
-from ringhold.ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.ring.topology import Topology
 
 from ..world import seams
@@ -150,9 +149,7 @@ class InvariantChecker:
     def _check_spread(self, replica: Replica[Any], before: Configuration) -> None:
         """No step makes a group depend on a host or zone, if it does so neither before nor at its targets."""
         topology, after = self._node_of(replica).replication.membership_changes.topology, replica.configuration
-        if topology is None or topology.feature_level < JOINT_CONFIGURATIONS_LEVEL:
-            if after.is_joint:
-                self._report(f"group {replica.group} has a joint configuration below its feature level")
+        if topology is None:
             return
         targets = topology.targets_of(replica.group)
         replaces_lost_voter = any(each.node_id in before.voting_nodes for each in after.learners)

@@ -7,7 +7,7 @@ from simulation.checkers.stored_state import check_group, rows_of_kind
 from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
+from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader_service import parse_proposed
@@ -111,18 +111,21 @@ async def test_a_ttl_only_for_a_new_record(kind: str) -> None:
 @pytest.mark.parametrize("kind", ["set", "increment"])
 @virtual_time
 async def test_a_ttl_for_a_new_record_is_checked(kind: str) -> None:
-    """Also a request that an earlier release would execute without the option is refused."""
+    """Its condition may be wrapped once, or not at all."""
     async with small_cluster("a") as cluster:
         mutate, unwrapped = cluster.nodes["a"].gateway.mutate, keeping_ttl(kind, b"k", 1)
         unwrapped.condition.absent = True
         for request, message in (
-            (unwrapped, "needs `condition.wrapped`"),
             (keeping_ttl(kind, b"k", TTL_MS_MAX + 1), "at most 100 years"),
             (keeping_ttl(kind, b"k", 1, {"wrapped": {"absent": True}}), "a condition is"),
             (keeping_ttl(kind, b"k", 1, {"version": 0}), "a condition is"),
         ):
             with pytest.raises(InvalidRequest, match=message):
                 await mutate(request, cluster.deadline)
+        assert (await mutate(unwrapped, cluster.deadline)).version
+        with pytest.raises(RingholdError) as refused:
+            await mutate(unwrapped, cluster.deadline)
+        assert refused.value.reason == "CONDITION_NOT_MET"
 
 
 def test_a_leader_limits_a_set_that_keeps_the_ttl() -> None:

@@ -8,6 +8,8 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.indexes.selections import require_select
+from ringhold.api._internal.wire.filtered import with_plain_match
 from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
@@ -19,8 +21,7 @@ READER = Permissions("u", {Right.READ: (b"",)})
 VALUES = [b"%d" % number for number in range(8)]
 
 
-async def asker(cluster, level=3):
-    cluster.topology = replace(cluster.topology, feature_level=level)
+async def asker(cluster):
     await cluster.store(*(set_request(b"k%d" % at, b"v", {"n": VALUES[at % 7]}) for at in range(21)))
     gateway = cluster.nodes["a"].gateway
 
@@ -31,13 +32,12 @@ async def asker(cluster, level=3):
     return gateway, ask, [await ask(value) for value in VALUES]
 
 
-@pytest.mark.parametrize(("level", "joined"), [(1, 0), (3, 7)])
 @virtual_time
-async def test_plain_callers_get_the_same_responses(level, joined):
-    """The first is not delayed. Leaders of level 1 can't read several values."""
+async def test_plain_callers_get_the_same_responses():
+    """The first is not delayed."""
     async with small_cluster() as cluster:
-        gateway, ask, alone = await asker(cluster, level)
-        assert (await asyncio.gather(*map(ask, VALUES)), gateway.coalescer.joined) == (alone, joined)
+        gateway, ask, alone = await asker(cluster)
+        assert (await asyncio.gather(*map(ask, VALUES)), gateway.coalescer.joined) == (alone, 7)
 
 
 @virtual_time
@@ -74,7 +74,6 @@ async def test_users_who_may_read_some_keys_are_coalesced_with_their_own_permiss
 async def test_a_key_that_equals_the_readable_prefix_is_found_after_a_pause(key, descending):
     """A leader that has examined enough stops at the start of the next value's range, which must be no match."""
     async with small_cluster("a", limits=Limits(page_counted_max=1)) as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=3)
         await cluster.store(set_request(key + b"1", b"v", {"n": b"a"}), set_request(key, b"v", {"n": b"b"}))
         select = {"fields": [{"any_of": {"values": [{"value": b"a"}, {"value": b"b"}]}}]}
         request = kv_pb2.GetByIndexRequest(index="n", select=select, descending=descending)
@@ -142,3 +141,27 @@ async def test_members_dont_ask_alone_after_a_refusal():
         gateway.local_queries.query = refuse
         outcomes = await asyncio.gather(*map(ask, VALUES), return_exceptions=True)
         assert (set(map(type, outcomes)), len(asked)) == ({Overloaded}, 2)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"fields": ["a"]}, {"hash_tag": b"t"}, {"count_by_value": True}, {"explain": True}, {"filter": '{"a": 1}'}],
+)
+@virtual_time
+async def test_options_need_no_select(options):
+    """A plain match gives what the same one in `select` does, alone and beside lookups of its shape."""
+    async with small_cluster() as cluster:
+        keys = [b"%s%d" % (tag, at) for tag in (b"{t}", b"{u}") for at in range(4)]
+        values = [b'{"a":%d,"b":0}' % (at % 4 // 2) for at in range(8)]
+        await cluster.store(*(set_request(keys[at], values[at], {"n": VALUES[at % 2]}) for at in range(8)))
+
+        async def ask(value, prepare):
+            request = kv_pb2.GetByIndexRequest(index="n", equals=value, with_records=True, **options)
+            prepare(request)
+            page = await cluster.nodes["a"].gateway.get_by_index(with_plain_match(request), cluster.deadline, READER)
+            return list(page.matches), list(page.value_counts), page.HasField("explanation")
+
+        selected = [await ask(value, require_select) for value in VALUES[:2]]
+        assert all(matches or counts for matches, counts, _ in selected)
+        for _ in range(2):
+            assert await asyncio.gather(*(ask(value, lambda _: None) for value in VALUES[:2] * 2)) == selected * 2

@@ -1,14 +1,13 @@
 """Concurrent queries share a view and a plan, and each still has its own moment, time, limits and errors (P4, P5)."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import eventually, virtual_time
 
-from ringhold.api.errors import InvalidRequest, RingholdError, Unsupported
+from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.query.leader import local_query
@@ -51,7 +50,6 @@ class Node:
 
 
 async def filled(cluster):
-    cluster.topology = replace(cluster.topology, feature_level=2)
     await cluster.store(*(set_request(key, key, {"i": value}) for value in VALUES for key in keys_with(value)))
     return Node(cluster)
 
@@ -152,7 +150,7 @@ async def test_queries_read_alone_if_the_engine_closes_their_view():
 
 
 @virtual_time
-async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
+async def test_a_shape_is_checked_once(monkeypatch):
     """Its values are checked each time, and a planner remembers only so many shapes."""
     monkeypatch.setattr(named_index_planning, "SHAPES_MAX", 3)
     checked = []
@@ -168,9 +166,6 @@ async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
 
         where = [{"index": "i", "select": {"fields": [{"prefix": b"v"}]}}]
         assert await node.share(b"v0", shares=0, where=where) == keys_with(b"v0")
-        cluster.topology = replace(cluster.topology, feature_level=1)
-        with pytest.raises(Unsupported):
-            await node.share(b"v0", shares=0, where=where)
 
 
 def test_the_query_of_a_node_names_each_group_once():

@@ -2,9 +2,7 @@
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
 from random import Random
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -14,16 +12,13 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, KeyNotFound, RingholdError, StartsWith
-from ringhold.api._internal.indexes.index_values import UntypedText
 from ringhold.api._internal.wire import page_token
-from ringhold.api.client._core.wire import options_request, query_request, with_fields
+from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.key_pages import PendingKeys
 from ringhold.node.query.execution.scatter_gather import ScatterGather
 from ringhold.node.reading.queries import FILTERS_MAX
-from ringhold.node.router.failures import to_failure
 from ringhold.ring.access import Permissions, Right
 
 
@@ -241,32 +236,6 @@ async def test_a_selection_that_can_not_be_answered_is_refused():
         ]:
             with pytest.raises(InvalidRequest, match=message):
                 await cluster.nodes["a"].gateway.get_by_index(request, cluster.deadline)
-
-
-@virtual_time
-async def test_feature_level_1_has_only_the_queries_of_the_releases():
-    """Nodes get none of the new fields, and the refusal of an earlier release reaches the client as it is."""
-    async with small_cluster() as cluster:
-        cluster.topology = replace(cluster.topology, feature_level=1)
-        await cluster.store(*(set_request(f"k{n}", "", {"i": "1", "j": n}) for n in range(9)))
-        gateway, deadline = cluster.nodes["a"].gateway, cluster.deadline
-        old = query_request("i", UntypedText(b"1"), None, None, None, {"j": Between(2, 4)})
-        assert [each.key for each in (await gateway.get_by_index(old, deadline)).matches] == [b"k2", b"k3"]
-        sent = cluster.requests_to("b", "query")
-        assert max(field.number for each in sent for field, _ in each.ListFields()) < 30
-        for call in [
-            gateway.get_by_index(options_request("i", "1", {}), deadline),
-            gateway.get_by_index(query_request("i", "1", None, None, None, None, "tag"), deadline),
-            gateway.get_by_index(query_request("i", "1", None, None, None, {"j": AnyOf(1, 2)}), deadline),
-            gateway.delete_matches(kv_pb2.DeleteMatchesRequest(query=old), deadline),
-        ]:
-            with pytest.raises(RingholdError, match="feature level 2"):
-                await call
-        refusal = Reply(failure=to_failure(InvalidRequest("TOO_MANY_EXAMINED", "a node has examined 10000 entries")))
-        cluster.nodes["b"].service = SimpleNamespace(serve=lambda _, respond: respond(refusal))
-        with pytest.raises(InvalidRequest, match="has examined") as raised:
-            await gateway.get_by_index(old, deadline)
-        assert (raised.value.reason, len(cluster.requests_to("b", "query"))) == ("TOO_MANY_EXAMINED", len(sent) + 1)
 
 
 @pytest.mark.long

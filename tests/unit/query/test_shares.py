@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import re
 from dataclasses import replace
 
 import pytest
@@ -10,8 +9,6 @@ from support.client_core import set_request
 from support.small_cluster import PARTITIONS, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.wire.filtered import set_filter
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
@@ -86,7 +83,6 @@ class CoreClient:
 
 async def filled_client(cluster, user=None, **config):
     """A client that has had its first page, which a gateway always answers."""
-    cluster.topology = replace(cluster.topology, feature_level=2)
     entries = [{"n": at % 7, "odd": at % 2, "zero": b"\0\1\0"} for at in range(len(KEYS))]
     await cluster.store(*map(set_request, KEYS, KEYS, entries))
     client = CoreClient(cluster, user, **config)
@@ -247,27 +243,11 @@ async def test_a_share_that_does_not_exist_is_refused(options):
 
 
 @virtual_time
-async def test_no_shares_are_asked_for_at_level_1_or_from_too_many_leaders(monkeypatch):
-    """A node of an earlier release has none."""
+async def test_no_shares_are_asked_for_from_too_many_leaders(monkeypatch):
     async with small_cluster() as cluster:
         client = await filled_client(cluster)
         monkeypatch.setattr(page_calls, "LEADERS_MAX", 2)
-        cluster.topology = replace(cluster.topology, feature_level=1)
         assert (await client.first_page(), client.shares) == (client.expected, [0])
-        monkeypatch.undo()
-        assert (await client.first_page(), client.shares) == (client.expected, [0])
-
-
-@virtual_time
-async def test_earlier_leaders_get_no_compiled_pattern():
-    """Below the level of Python's patterns, the nodes would read it as PCRE."""
-    async with small_cluster() as cluster:
-        client = await filled_client(cluster)
-        request = scan_request("key:", None, None)
-        set_filter(request, parse_filter(filter_text({"name": re.compile(r"\w")})).text)
-        assert "(?#" in request.filter
-        with pytest.raises(RingholdError, match="a compiled pattern"):
-            client.core.page(Pages(query=request, page_size=20), None).start(cluster.clock.now())
 
 
 @pytest.mark.long

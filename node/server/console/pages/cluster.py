@@ -16,7 +16,6 @@ from .....api.client._core.wire import result_of
 from .....api.client.results import ClusterStatus, Move, PlannedMove
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import cluster_pb2
-from .....ring.feature_levels import TRANSACTIONS_LEVEL
 from ....admin.health_advice import advice_by_reason
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
@@ -75,7 +74,7 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
         "overview",
         cluster=cluster,
         advice=advice_by_reason(problem.reason for problem in cluster.status.problems),
-        transactions=cluster.status.feature_level >= TRANSACTIONS_LEVEL and cluster_transactions(cluster.status),
+        transactions=cluster_transactions(cluster.status),
         notes=[line.plain.strip() for line in lines if line.style != "dim"],
         quotas=await listed_quotas(visit),
         sample=await plotted_sample(visit),

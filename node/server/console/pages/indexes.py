@@ -16,7 +16,7 @@ from .....api.cli.index_values import conditions_of, leading_values
 from .....api.client._core.declared_indexes import create_request, declared_index_of, empty_build_text, outdated_text
 from .....api.client._core.index_names import missing_index
 from .....api.client._core.wire import query_request
-from .....api.errors import Reason, Unsupported
+from .....api.errors import Reason
 from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ...rest.problems import malformed
 from ...rest.values import typed_value
@@ -27,13 +27,10 @@ CONDITIONS_MAX = 32
 
 
 async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
-    """The declared indexes that the user may see. Feature level 1 has none."""
-    try:
-        answer: indexes_pb2.ListDefinitionsResponse = await visit.run(
-            indexes_pb2.ListDefinitionsRequest(reads_filters=True)
-        )
-    except Unsupported:
-        return ()
+    """The declared indexes that the user may see."""
+    answer: indexes_pb2.ListDefinitionsResponse = await visit.run(
+        indexes_pb2.ListDefinitionsRequest(reads_filters=True)
+    )
     return answer.indexes
 
 

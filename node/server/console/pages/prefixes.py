@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from .....api.errors import RingholdError, Unsupported
+from .....api.errors import RingholdError
 from .....api.proto.ringhold.v1 import usage_pb2
 from ....usage.tree import SEPARATORS_DEFAULT
 from ..visit import PageRoute, RenderedPage, Visit, page
@@ -86,10 +86,7 @@ def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iter
 
 async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
     """The quotas that the user may see."""
-    try:
-        answer: usage_pb2.ListQuotasResponse = await visit.run(usage_pb2.ListQuotasRequest())
-    except Unsupported:
-        return ()
+    answer: usage_pb2.ListQuotasResponse = await visit.run(usage_pb2.ListQuotasRequest())
     return answer.quotas
 
 

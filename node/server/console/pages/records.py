@@ -1,9 +1,7 @@
 """The pages that scan, show, edit and delete records."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import timedelta
-from functools import partial
 from math import ceil
 from typing import Final
 
@@ -13,7 +11,7 @@ from .....api._internal.documents.json_forms import parse_token, token_text
 from .....api._internal.documents.json_texts import BrokenJson, begins_like_object, is_strict, is_too_deep, masked
 from .....api._internal.durations import parse_ttl
 from .....api._internal.slicing import Sliced
-from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
+from .....api.errors import ConditionNotMet, KeyNotFound, Reason, error_for
 from .....api.limits import too_large
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ....runtime.slices import with_pauses
@@ -53,14 +51,11 @@ async def scan(visit: Visit) -> RenderedPage:
 
 
 async def scanned_page(visit: Visit) -> tuple[Sequence[kv_pb2.Record], bytes, bytes]:
-    """The records, and the tokens of the pages before and after them. Below feature level 3 no token leads back."""
+    """The records, and the tokens of the pages before and after them."""
     prefix, token = visit.key("prefix"), parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
     criteria = queries_pb2.Criteria(prefix=prefix, allow_scan=True)
-    with suppress(Unsupported):
-        found = await visit.run(queries_pb2.QueryRequest(criteria=criteria, limit=ROWS_MAX, page_token=token))
-        return found.records, found.previous_page_token, found.next_page_token
-    scanned = await visit.run(kv_pb2.ScanRequest(prefix=prefix, limit=ROWS_MAX, page_token=token))
-    return scanned.records, b"", scanned.next_page_token
+    found = await visit.run(queries_pb2.QueryRequest(criteria=criteria, limit=ROWS_MAX, page_token=token))
+    return found.records, found.previous_page_token, found.next_page_token
 
 
 async def stored_record(visit: Visit) -> kv_pb2.GetResponse | None:
@@ -175,13 +170,9 @@ async def replace_value(visit: Visit, value: bytes, version: int, ttl_ms: int | 
         return "unchanged"
     unchanged = kv_pb2.Condition(version=version)
     # A read returns only the explicit entries, which a Set would otherwise remove.
-    replace = partial(kv_pb2.SetRequest, key=key, value=value, indexes=record.indexes)
-    if ttl_ms is None:
-        with suppress(Unsupported):
-            await visit.run(replace(keep_ttl=True, condition={"wrapped": unchanged}))
-            return "saved"
-        ttl_ms = record.ttl_ms  # at feature level 1, the time that is left stands for the expiry
-    await visit.run(replace(ttl_ms=ttl_ms, condition=unchanged))
+    replacement = kv_pb2.SetRequest(key=key, value=value, indexes=record.indexes, condition=unchanged)
+    replacement.keep_ttl, replacement.ttl_ms = ttl_ms is None, ttl_ms or 0
+    await visit.run(replacement)
     return "saved"
 
 

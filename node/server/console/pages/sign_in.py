@@ -63,7 +63,7 @@ async def end_session(visit: Visit) -> str:
     except RingholdError as error:
         if error.reason == Reason.UNAUTHENTICATED:
             return "everywhere"  # it had ended before
-        return "below-level" if error.reason == Reason.FEATURE_NOT_ENABLED else "here"
+        return "here"
     return "soon" if answer.unconfirmed_nodes else "everywhere"
 
 

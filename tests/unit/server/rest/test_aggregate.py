@@ -1,7 +1,6 @@
 """Aggregates through REST and the gateway: exact, complete, and only of what the user may read."""
 
 import json
-from dataclasses import replace
 from hashlib import sha256
 
 import pytest
@@ -10,7 +9,7 @@ from support.rest import rest_node
 from support.small_cluster import REPLY_LOST, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, Unsupported, User
+from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, User
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
@@ -103,7 +102,7 @@ async def test_a_part_whose_reply_was_lost_counts_once_and_a_missing_one_is_an_e
 
 
 @virtual_time
-async def test_a_token_belongs_to_its_aggregate_and_earlier_levels_have_none():
+async def test_a_token_belongs_to_its_aggregate():
     async with small_cluster("a", "b", "c", limits=SMALL_PAGES) as cluster:
         await fill(cluster)
         aggregate = cluster.nodes["a"].gateway.aggregate
@@ -111,9 +110,6 @@ async def test_a_token_belongs_to_its_aggregate_and_earlier_levels_have_none():
         other.page_token = (await aggregate(counting(), cluster.deadline)).next_page_token
         with pytest.raises(InvalidRequest, match="belongs to another query"):
             await aggregate(other, cluster.deadline)
-        cluster.topology = replace(cluster.topology, feature_level=2)
-        with pytest.raises(Unsupported, match="feature level 3"):
-            await aggregate(counting(), cluster.deadline)
 
 
 async def test_groups_count_against_the_memory_of_their_caller_but_one_aggregate_always_fits():

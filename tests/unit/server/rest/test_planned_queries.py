@@ -1,7 +1,6 @@
 """`/v1/query`: pages in both directions, counts, explanations and refusals."""
 
 import json
-from dataclasses import replace
 from urllib.parse import urlencode
 
 import pytest
@@ -111,12 +110,6 @@ async def test_a_delete_goes_by_pages_that_can_be_repeated():
         everything = await node.ask("POST /v1/query-delete", {"filter": {}, "prefix": "", "allow_scan": True})
         assert "all=true" in everything.json["detail"]
         assert (await node.ask(query("/v1/query-count", filter="{}"))).json["count"] == 2
-
-
-async def test_a_query_needs_the_level_at_which_all_leaders_filter():
-    async with rest_node() as node:
-        node.cluster.topology = replace(node.cluster.topology, feature_level=2)
-        assert (await node.ask(query())).problem[1] == "FEATURE_NOT_ENABLED"
 
 
 async def test_after_leaves_out_a_key_or_an_index_value():

@@ -14,7 +14,6 @@ from ringhold.api._internal.documents.json_forms import token_text
 from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.execution import counts
 
 
 @pytest.fixture
@@ -187,17 +186,15 @@ async def test_counts_and_deletions_cover_many_pages() -> None:
         assert (await node.ask("GET /v1/count", None, patient)).json["count"] == 89
 
 
-@pytest.mark.parametrize("needed_level", [4, 99])
-async def test_a_count_says_whether_moving_records_can_spoil_it(needed_level: int, monkeypatch) -> None:
-    """Only below the level, and only if a page ends within the range of a partition."""
-    monkeypatch.setattr(counts, "WALKS_LEVEL", needed_level)
+async def test_no_count_is_inexact() -> None:
+    """Not even if a page ends within the range of a partition."""
     async with rest_node(limits=Limits(page_counted_max=16, page_examined_max=16, page_items_max=16)) as node:
         entry = kv_pb2.IndexEntry(name="i", value=b"v")
         await node.cluster.store(*(kv_pb2.SetRequest(key=b"{k}%d" % number, indexes=[entry]) for number in range(40)))
         ranges = "GET /v1/count/i?from=a", "GET /v1/values/i?from=a", "DELETE /v1/matches/i?from=a&dry_run=true"
         for line in (*ranges, "GET /v1/indexes"):
             answer = (await node.ask(line, None, ["Ringhold-Timeout: 1m"])).json
-            assert (answer["next_page_token"], answer.get("inexact", False)) == (None, needed_level > 4), line
+            assert (answer["next_page_token"], answer.get("inexact", False)) == (None, False), line
         for line in ("GET /v1/count/i?eq=v", "GET /v1/count/i?from=w", "GET /v1/count"):
             assert "inexact" not in (await node.ask(line, None, ["Ringhold-Timeout: 1m"])).json
 
