@@ -8,7 +8,7 @@ from ..api._internal.host.installation import imports_of_extra
 from ..api.client import AsyncClient, Delete, Record, Set
 from .batches import in_batches, raise_first_error
 from .key_parts import after_all, check_prefix, key_part, name_of_part
-from .process_clients import ttl_of
+from .lifetimes import ttl_of
 
 with imports_of_extra("key-value"):
     from key_value.aio.stores.base import (
@@ -110,8 +110,7 @@ class RingholdKeyValueStore(
     def _write_of(self, collection: str, key: str, entry: ManagedEntry) -> Set:
         value = self._serialization_adapter.dump_json(entry=entry, key=key, collection=collection)
         # The entry has its own time of expiry, which py-key-value checks. The TTL frees its space.
-        ttl = None if entry.ttl is None else ttl_of(max(entry.ttl, 0.001))
-        return Set(self._key(collection, key), value, ttl=ttl)
+        return Set(self._key(collection, key), value, ttl=ttl_of(entry.ttl))
 
     def _entry_of(self, record: Record | None) -> ManagedEntry | None:
         return None if record is None else self._serialization_adapter.load_json(json_str=record.value.decode())

@@ -13,7 +13,7 @@ from ..api.client import AsyncClient, Client, Delete, KeyNotFound, Record, Ringh
 from .batches import raise_first_error
 from .key_parts import check_prefix, key_part
 from .process_clients import AnyClient, ConnectedBackend, Connection
-from .rate_windows import Hit, MovingWindow, SlidingWindow, counts_of
+from .rate_windows import Hit, MovingWindow, SlidingWindow, counts_of, window_ttl
 
 with imports_of_extra("limits"):
     from limits import storage as blocking
@@ -54,7 +54,8 @@ class RingholdStorage(
 
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
         """Adds to a fixed window, which begins with its first hit. Returns its hits."""
-        return self.connection.run(lambda client: client.increment(self._key(FIXED, key), amount, ttl=expiry))
+        ttl = window_ttl(expiry)
+        return self.connection.run(lambda client: client.increment(self._key(FIXED, key), amount, ttl=ttl))
 
     def get(self, key: str) -> int:
         """Returns the hits of a fixed window."""
@@ -132,7 +133,8 @@ class AsyncRingholdStorage(
         self._prefix, self.connection = configured(AsyncClient, uri.removeprefix("async+"), **options)
 
     async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        return await self.connection.arun(lambda client: client.increment(self._key(FIXED, key), amount, ttl=expiry))
+        ttl = window_ttl(expiry)
+        return await self.connection.arun(lambda client: client.increment(self._key(FIXED, key), amount, ttl=ttl))
 
     async def get(self, key: str) -> int:
         return fixed_window(await self._read(self._key(FIXED, key)))[0]
@@ -206,7 +208,7 @@ def configured(
 
 def timing(expiry: float) -> tuple[int, int]:
     """The current time and the length of a window, in milliseconds."""
-    return int(time.time() * 1000), round(expiry * 1000)
+    return int(time.time() * 1000), max(1, round(expiry * 1000))
 
 
 def fixed_window(record: Record | None) -> tuple[int, float]:

@@ -18,8 +18,6 @@ from ..api.client import AsyncClient, Client, ClusterMismatch
 AnyClient = TypeVar("AnyClient", Client, AsyncClient)
 Result = TypeVar("Result")
 
-TTL_S_MAX = 100 * 365 * 24 * 3600
-
 logger = logging.getLogger(__name__)
 
 
@@ -114,12 +112,3 @@ def process_connection(location: str, timeout_s: float) -> Connection[Client]:
     topology again and again.
     """
     return Connection(location, partial(Client, timeout=timeout_s))
-
-
-def ttl_of(seconds: float | None) -> float | None:
-    """The TTL for a positive lifetime. One beyond the limit of Ringhold means that the record never expires.
-
-    >>> ttl_of(60), ttl_of(None), ttl_of(2**63)
-    (60, None, None)
-    """
-    return None if seconds is None or seconds > TTL_S_MAX else seconds

@@ -8,14 +8,21 @@ in between only leaves a hit too many.
 
 import json
 from dataclasses import dataclass
+from datetime import timedelta
 from math import floor
 
 from ..api.client import Get, Patch, Record, Touch
+from .lifetimes import TTL_MAX, ttl_of
 
 Counts = dict[int, int]
 
 EXACT_TIMES_MAX = 64
 """With more times in a moving window, a hit is rounded up to a 64th of the window. That bounds the record at 3 KiB."""
+
+
+def window_ttl(seconds: float) -> timedelta:
+    """Even the longest window has a TTL, because that of a fixed window is all that says when it ends."""
+    return ttl_of(seconds) or TTL_MAX
 
 
 def counts_of(record: Record | int | None) -> Counts:
@@ -102,7 +109,7 @@ class Hit:
         """The transaction that counts the hit, removes old times, and ends with the record."""
         old = {str(at_ms): None for at_ms in counts if at_ms < self.window.start_ms}
         patch = Patch(self.key, old, add={str(self.window.time_of_hit(counts)): self.amount}, upsert=True)
-        return patch, Touch(self.key, 2 * self.window.length_ms / 1000), Get(self.key)
+        return patch, Touch(self.key, window_ttl(2 * self.window.length_ms / 1000)), Get(self.key)
 
     def is_granted(self, after_addition: Record | int | None) -> bool:
         return self.window.used(counts_of(after_addition)) <= self.limit

@@ -8,6 +8,7 @@ import operator
 import re
 import time
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from secrets import token_hex
 from typing import Any, TypeVar
 
@@ -27,7 +28,8 @@ from ...api.client import (
     RingholdError,
     Unavailable,
 )
-from ..process_clients import ConnectedBackend, process_connection, ttl_of
+from ..lifetimes import ttl_of
+from ..process_clients import ConnectedBackend, process_connection
 from .chords import ChordRecords, ChordState
 from .chunks import CONTENT_BYTES_MAX, ChunksMissing, LargeRecord
 
@@ -58,6 +60,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
     supports_result_compression = True
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
+        options.setdefault("expires_type", float)  # like the backend for Redis, it takes the text of a number
         super().__init__(app, url=url or "ringhold://", **options)
         for hook, loss in HOOKS.items():
             if not hasattr(KeyValueStoreBackend, hook):
@@ -118,7 +121,7 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
 
     def _set_with_state(self, key: bytes, value: bytes | str, state: str) -> None:
         failure_expires = self.app.conf.result_failure_expires if state == states.FAILURE else None
-        expires = self.expires if failure_expires is None else self.prepare_expires(failure_expires)
+        expires = self.expires if failure_expires is None else self.prepare_expires(failure_expires, float)
         content = self._within_limit(value)
         try:
             self.connection.run(lambda client: LargeRecord(client, key).write(content, ttl_for(expires)))
@@ -298,6 +301,6 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
             return member.get(timeout=self.app.conf.result_chord_join_timeout)
 
 
-def ttl_for(expires: float | None) -> float | None:
+def ttl_for(expires: float | None) -> timedelta | None:
     """Converts Celery's lifetime to a TTL. 0 and None never expire, and a negative lifetime expires at once."""
-    return ttl_of(max(expires, 0.001)) if expires else None
+    return ttl_of(expires) if expires else None

@@ -20,10 +20,11 @@ half the TTL. The keys above are under `celery-taskset-meta-{ID}/`.
 import json
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from urllib.parse import quote
 
 from ...api.client import Client, Compare, Delete, Get, Patch, Record, Set, Touch
-from ..process_clients import ttl_of
+from ..lifetimes import ttl_of
 from .chunks import Chunks, change_present
 
 LOCK_TTL_S = 10.0
@@ -48,7 +49,7 @@ class ChordState:
 class ChordRecords:
     """The records of one chord, which lives for `ttl` after each result. Each method can be repeated after an error."""
 
-    def __init__(self, *, client: Client, prefix: bytes, group_id: str, ttl: float | None) -> None:
+    def __init__(self, *, client: Client, prefix: bytes, group_id: str, ttl: timedelta | None) -> None:
         self.client = client
         self.part_ttl = None if ttl is None else ttl_of(2 * ttl)
         self._ttl = ttl
@@ -94,7 +95,7 @@ class ChordRecords:
         keys = self.client.scan(prefix=self._all_of_parts, keys_only=True)
         change_present(self.client, (Touch(key, self.part_ttl) for key in keys))
         keep_header()
-        mark = Set(self._renewed, b"", ttl=max(self._ttl / 2, 0.001))
+        mark = Set(self._renewed, b"", ttl=self._ttl / 2)
         self.client.transact().when(Compare(self._state, exists=True)).then(mark).commit()
 
     def parts(self) -> list[bytes]:

@@ -9,6 +9,7 @@ been replaced. The chunks of a failed write remain until they expire.
 
 import re
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from secrets import token_hex
 from typing import TypeVar
 
@@ -16,7 +17,7 @@ from celery.exceptions import BackendError
 
 from ...api.client import Client, Delete, InvalidRequest, KeyNotFound, Reason, Record, Touch
 from ..batches import TOO_LARGE, in_batches, raise_first_error
-from ..process_clients import ttl_of
+from ..lifetimes import ttl_of
 
 Result = TypeVar("Result")
 
@@ -43,7 +44,7 @@ class Chunks:
         self._client = client
         self._prefix = prefix
 
-    def store(self, content: bytes, ttl: float | None, write: Callable[[bytes], Result]) -> Result:
+    def store(self, content: bytes, ttl: timedelta | None, write: Callable[[bytes], Result]) -> Result:
         """Calls `write` with the content, or with a reference to it if the cluster refuses its size."""
         assert len(content) <= CONTENT_BYTES_MAX, "the backend has checked the size"
         if len(content) <= WHOLE_BYTES_MAX and not content.startswith(MARK):
@@ -61,7 +62,7 @@ class Chunks:
         chunks = [chunk.value for chunk in self._client.get_many(keys) if chunk is not None]
         return b"".join(chunks) if len(chunks) == len(keys) else None
 
-    def _divide(self, content: bytes, ttl: float | None) -> bytes:
+    def _divide(self, content: bytes, ttl: timedelta | None) -> bytes:
         name = token_hex(8).encode()
         size = CHUNK_BYTES_MAX
         start = count = 0
@@ -102,7 +103,7 @@ class LargeRecord:
                 raise ChunksMissing(f"chunks of {self._key!r} have been deleted, or are not restored yet")
         return None
 
-    def write(self, content: bytes, ttl: float | None) -> None:
+    def write(self, content: bytes, ttl: timedelta | None) -> None:
         replaced = self._chunk_keys()
         self._chunks.store(content, ttl, lambda value: self._client.set(self._key, value, ttl=ttl))
         change_present(self._client, map(Delete, replaced))
@@ -112,7 +113,7 @@ class LargeRecord:
         self._client.delete(self._key)
         change_present(self._client, map(Delete, keys))
 
-    def touch(self, ttl: float | None) -> None:
+    def touch(self, ttl: timedelta | None) -> None:
         change_present(self._client, [Touch(key, chunk_ttl(ttl)) for key in self._chunk_keys()])
         change_present(self._client, [Touch(self._key, ttl)])
 
@@ -131,8 +132,8 @@ def chunk_key(prefix: bytes, name: bytes, number: int) -> bytes:
     return b"%s%s/%d" % (prefix, name, number)
 
 
-def chunk_ttl(ttl: float | None) -> float | None:
-    return None if ttl is None else ttl_of(ttl + CHUNK_GRACE_S)
+def chunk_ttl(ttl: timedelta | None) -> timedelta | None:
+    return None if ttl is None else ttl_of(ttl.total_seconds() + CHUNK_GRACE_S)
 
 
 def change_present(client: Client, mutations: Iterable[Delete | Touch]) -> None:

@@ -5,6 +5,7 @@ Values are converted by the serializer of Django's own backend for Redis, which 
 
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from datetime import timedelta
 from hashlib import sha256
 from typing import Any
 
@@ -26,10 +27,12 @@ from ...api.client import (
     Set,
 )
 from ..batches import TOO_LARGE, in_batches, raise_first_error
-from ..process_clients import ConnectedBackend, process_connection, ttl_of
+from ..lifetimes import seconds_of, ttl_of
+from ..process_clients import ConnectedBackend, process_connection
 
 OPTIONS = {"prefix": "django/", "require_separator": True, "serializer": RedisSerializer, "timeout": 10.0}
 KEY_BYTES_MAX = 1024
+EXPIRED = timedelta()
 
 logger = logging.getLogger(__name__)
 
@@ -78,12 +81,12 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
-        if ttl == 0 or not self._store(stored_key, self._encode(value), ttl):
+        if ttl == EXPIRED or not self._store(stored_key, self._encode(value), ttl):
             self.connection.run(lambda client: client.delete(stored_key))  # or readers would get the value before
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         stored_key, ttl = self._stored_key(key, version), self._ttl(timeout)
-        if ttl == 0:
+        if ttl == EXPIRED:
             return not self.connection.run(lambda client: client.exists(stored_key))
         try:
             return self._store(stored_key, self._encode(value), ttl, if_absent=True)
@@ -94,7 +97,7 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
         """Returns the keys whose values are too large."""
-        if (ttl := self._ttl(timeout)) == 0:
+        if (ttl := self._ttl(timeout)) == EXPIRED:
             self.delete_many(data, version)
             return []
         entries = [(key, self._stored_key(key, version), self._encode(value)) for key, value in data.items()]
@@ -108,7 +111,7 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
         return rejected
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        if (ttl := self._ttl(timeout)) == 0:
+        if (ttl := self._ttl(timeout)) == EXPIRED:
             return self.delete(key, version)
         try:
             self.connection.run(lambda client: client.touch(self._stored_key(key, version), ttl))
@@ -178,16 +181,16 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
             whole = b"\xff" + sha256(whole).hexdigest().encode()  # no text has this byte, so no short key is the same
         return self._cache_prefix + whole
 
-    def _ttl(self, timeout: Any) -> float | None:
-        """None if the entry never expires, 0 if it expires at once."""
+    def _ttl(self, timeout: Any) -> timedelta | None:
+        """None if the entry never expires, EXPIRED if it expires at once."""
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
-        return None if seconds is None else ttl_of(max(float(seconds), 0))
+        return EXPIRED if seconds is not None and seconds_of(seconds) <= 0 else ttl_of(seconds)
 
     def _encode(self, value: Any) -> bytes:
         encoded = self._serializer.dumps(value)
         return encoded if isinstance(encoded, bytes) else str(encoded).encode()
 
-    def _store(self, stored_key: bytes, value: bytes, ttl: float | None, *, if_absent: bool = False) -> bool:
+    def _store(self, stored_key: bytes, value: bytes, ttl: timedelta | None, *, if_absent: bool = False) -> bool:
         """Returns False if the value is too large."""
         try:
             self.connection.run(lambda client: client.set(stored_key, value, ttl=ttl, if_absent=if_absent))

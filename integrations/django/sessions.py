@@ -13,7 +13,8 @@ from django.core.cache import caches
 from django.core.exceptions import ImproperlyConfigured
 
 from ...api.client import Client, ConditionNotMet
-from ..process_clients import ConnectedBackend, ttl_of
+from ..lifetimes import ttl_of
+from ..process_clients import ConnectedBackend
 from .cache import RingholdCache
 
 

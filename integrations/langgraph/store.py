@@ -6,7 +6,7 @@ import math
 import operator
 import struct
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
 from itertools import islice, takewhile
 from typing import Any
 
@@ -33,6 +33,7 @@ from langgraph.store.base import (
 from ...api.client import Client, ConditionNotMet, Delete, KeyNotFound, Record, Set, Touch
 from ..batches import in_batches, raise_first_error
 from ..key_parts import after_all, check_prefix
+from ..lifetimes import ttl_of
 from .filters import compile_filter
 from .plain_values import plain_value
 
@@ -144,15 +145,17 @@ class RingholdStore(BaseStore):
             return Delete(key)
         if not isinstance(op.value, Mapping):
             raise TypeError(f"the value of an item must be a mapping, not {type(op.value).__name__}")
+        if op.ttl is not None and op.ttl <= 0:  # with the shortest TTL, reads could keep it alive
+            return Delete(key)
+        ttl = None if op.ttl is None else ttl_of(op.ttl * 60)
         units = [self._normalized(vectors[text]) for text in self._texts_of(op)]
         item = StoredItem(
             value=dict(op.value),
             created_at=now if present is None else item_of(present).created_at,
             updated_at=now,
-            ttl_s=None if op.ttl is None else op.ttl * 60,
+            ttl_s=None if ttl is None else ttl.total_seconds(),
             vectors=[struct.pack(f"<{len(unit)}f", *unit) for unit in units],
         )
-        ttl = None if op.ttl is None else timedelta(minutes=op.ttl)
         return Set(key, msgspec.json.encode(item, enc_hook=plain_value), ttl=ttl)
 
     def _search(self, op: SearchOp, query: Sequence[float] | None) -> list[tuple[Record, float | None]]:
@@ -233,7 +236,7 @@ def refreshes(records: Iterable[Record]) -> Iterator[Touch]:
     """Starts the TTLs of items again, unless they were replaced since they were read."""
     for record in records:
         if record.ttl_s is not None and (ttl_s := item_of(record).ttl_s) is not None:
-            yield Touch(record.key, timedelta(seconds=ttl_s), if_version=record.version)
+            yield Touch(record.key, ttl_of(ttl_s), if_version=record.version)
 
 
 def similarity(unit: Sequence[float], vectors: Sequence[bytes]) -> float | None:

@@ -253,7 +253,6 @@ def test_wrong_input_changes_nothing(ringhold_client, saver_of, store_of):
         (InvalidRequest, "index value", lambda: put(saver, config(), "x" * 2_000)),
         (InvalidRequest, "the value has", lambda: store.put(("n",), "k", {"text": "x" * MIB})),
         (InvalidRequest, "the key has", lambda: store.put(("n",), "k" * 5_000, {})),
-        (InvalidRequest, "ttl", lambda: store.put(("n",), "k", {}, ttl=0)),
         (TypeError, "object", lambda: store.put(("n",), "k", {"value": object()})),
         (ValueError, "operators", lambda: store.search(("n",), filter={"n": {"$in": [1]}})),
         (ValueError, "negative", lambda: store.search(("n",), limit=-1)),

@@ -10,6 +10,7 @@ import re
 import socket
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import timedelta
@@ -237,6 +238,10 @@ def test_what_is_stored_of_a_session(cache):
     other, record = cache.client.scan()
     assert (other.key, record.ttl_s) == (b"django/other", pytest.approx(3_600, abs=600))
     assert session.session_key.encode() not in record.key + record.value
+    for seconds in (600.5, 200 * 365 * 86_400, int(time.time())):  # the client takes the last for a mistake
+        session.set_expiry(seconds)
+        session.save()
+        assert SessionStore(session.session_key).get_expiry_age() == seconds
     session.set_expiry(-timedelta(seconds=1))
     session.save()
     assert SessionStore(session.session_key).load() == {}
