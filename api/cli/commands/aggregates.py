@@ -7,7 +7,7 @@ from ..errors import print_note
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, report_cut_table, show_table, write_stdout
 from ..parsers import CsvCommand
-from .planned_queries import KeyOptions
+from .planned_queries import Bom, KeyOptions, check_bom
 from .records import PANEL
 
 if TYPE_CHECKING:
@@ -45,11 +45,13 @@ def aggregate_records(
     *,
     keys: KeyOptions,
     group_by: Annotated[
-        list[str] | None, option("--by FIELD", "Group by a field, or by a period such as `created:month`. Repeatable.")
+        list[str] | None,
+        option("--by FIELD", "Group by a field, or by a period such as `at:month` or `at:hour`. Repeatable."),
     ] = None,
     columns: MeasureOptions,
     skip_invalid: Annotated[bool, option("--skip-invalid", "Skip unusable values, such as a string in a sum.")] = False,
     groups_max: Annotated[int | None, option("--groups-max N", "Allow N groups. Default: 10000.", min=1)] = None,
+    bom: Bom = False,
 ) -> None:
     """Compute counts, sums, averages, minimums and maximums.
 
@@ -57,6 +59,7 @@ def aggregate_records(
     """
     from ..views.aggregates import TABLE_ROWS_MAX, aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
 
+    check_bom(bom, options.output)
     with options.connect() as client:
         result = client.aggregate(
             columns.measures(),
@@ -71,7 +74,7 @@ def aggregate_records(
         if len(result.groups) > TABLE_ROWS_MAX:
             report_cut_table(TABLE_ROWS_MAX, "groups")
     elif options.output is OutputFormat.CSV:
-        write_aggregate_csv(result)
+        write_aggregate_csv(result, has_bom=bom)
     else:
         write_stdout(aggregate_json(result) if options.output is OutputFormat.JSON else aggregate_plain(result))
     note_gaps(result)

@@ -17,6 +17,13 @@ if TYPE_CHECKING:
 
 app = Commands(PANEL)
 
+Bom = Annotated[bool, option("--bom", "Begin `-o csv` with a byte order mark, so that Excel reads it as UTF-8.")]
+
+
+def check_bom(bom: bool, output: OutputFormat) -> None:
+    if bom and output is not OutputFormat.CSV:
+        raise UsageError("--bom is for CSV: add -o csv")
+
 
 class KeyOptions(NamedTuple):
     """The options that say where the records are."""
@@ -91,6 +98,7 @@ def query_records(
     count: Annotated[bool, option("--count", "Show the number of matches instead.")] = False,
     explain: Annotated[bool, option("--explain", "Show the query plan and the work done instead.")] = False,
     read_token: Annotated[bool, option("--read-token", "Also show the token that `txn` can compare.")] = False,
+    bom: Bom = False,
     deleting: DeleteFlags,
 ) -> None:
     """Find JSON records by a filter.
@@ -105,6 +113,7 @@ def query_records(
     if deleting.delete and (count or explain or stale or any(each is not None for each in shown)):
         raise UsageError("--delete goes only with --prefix, --hash-tag, --allow-scan, --dry-run and --yes")
     deleting.check(wanted)
+    check_bom(bom, options.output)
     if options.output is OutputFormat.CSV and (count or explain or deleting.delete):
         raise UsageError("-o csv shows records, so it can't be combined with --count, --explain or --delete")
     if read_token:
@@ -137,15 +146,15 @@ def query_records(
         elif explain:
             options.show(query_explanation_view(results.explain(), is_chosen=True))
         else:
-            show_records(options.output, results, shown)
+            show_records(options.output, results, shown, has_bom=bom)
 
 
-def show_records(output: OutputFormat, results: "Query[Any]", shown: QueryOutput) -> None:
+def show_records(output: OutputFormat, results: "Query[Any]", shown: QueryOutput, *, has_bom: bool) -> None:
     paging = Paging(shown.limit, shown.page_token)
     if output is not OutputFormat.CSV:
         show_results(output, results, scan_view(results, is_projected=bool(shown.fields)), "records", paging)
         return
-    from ..views.csv_tables import write_records
+    from ..views.csv_tables import CsvOutput, write_records
 
-    write_records(results, shown.fields or ())
+    write_records(results, shown.fields or (), CsvOutput(has_bom=has_bom))
     note_pages(output, results, results.next_page_token, paging)

@@ -32,14 +32,14 @@ def aggregate_plain(result: Aggregate) -> bytes:
     return tab_separated(cells_of(result, each, *fields) for each in (result.groups if fields else [result.total]))
 
 
-def write_aggregate_csv(result: Aggregate) -> None:
+def write_aggregate_csv(result: Aggregate, *, has_bom: bool) -> None:
     """The rows of `aggregate_plain`, below their names."""
-    from .csv_tables import decode_json, write_table
+    from .csv_tables import CsvOutput, decode_json, write_table
 
     fields = report_of(result).group_by
     groups = result.groups if fields else [result.total]
     rows = (map(decode_json, json_cells(result, each, *fields)) for each in groups)
-    write_table([*fields, "records", *result.total.values], rows)
+    write_table([*fields, "records", *result.total.values], rows, CsvOutput(has_bom=has_bom))
 
 
 def aggregate_table(result: Aggregate) -> "RenderableType":

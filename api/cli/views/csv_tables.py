@@ -3,6 +3,7 @@
 Unlike an export, it is for people and their spreadsheets, and need not give back each byte.
 """
 
+import codecs
 import csv
 import io
 import json
@@ -47,8 +48,9 @@ decode_json = json.JSONDecoder(parse_int=Number, parse_float=Number, parse_const
 
 
 class CsvOutput:
-    def __init__(self) -> None:
+    def __init__(self, *, has_bom: bool) -> None:
         self._marked = 0
+        self._start = codecs.BOM_UTF8 if has_bom else b""  # goes with the first row, so an early error writes nothing
 
     def cell(self, value: Any) -> str:
         if value is None:
@@ -69,7 +71,8 @@ class CsvOutput:
     def write_cells(self, cells: Iterable[str]) -> None:
         line = io.StringIO()
         csv.writer(line).writerow(cells)
-        write_stdout(line.getvalue().encode())
+        write_stdout(self._start + line.getvalue().encode())
+        self._start = b""
 
     def note_marks(self) -> None:
         if self._marked:
@@ -99,20 +102,19 @@ def json_text(value: Any) -> str:
     return escaped_json(json.dumps(value, ensure_ascii=False))
 
 
-def write_table(header: Sequence[str], rows: Iterable[Iterable[Any]]) -> None:
-    output = CsvOutput()
+def write_table(header: Sequence[str], rows: Iterable[Iterable[Any]], output: CsvOutput) -> None:
     output.write(column_names(header))
     for row in rows:
         output.write(row)
     output.note_marks()
 
 
-def write_records(records: Iterable["Record"], fields: Sequence[str]) -> None:
+def write_records(records: Iterable["Record"], fields: Sequence[str], output: CsvOutput) -> None:
     """Write records as CSV. With `fields`, each row is written at once. Raises CommandFailed."""
     if fields:
-        write_table([KEY_COLUMN, *fields], (_chosen(each, fields) for each in records))
+        write_table([KEY_COLUMN, *fields], (_chosen(each, fields) for each in records), output)
     else:
-        _write_all_fields(records)
+        _write_all_fields(records, output)
 
 
 def _chosen(record: "Record", fields: Sequence[str]) -> Iterator[Any]:
@@ -124,9 +126,8 @@ def _chosen(record: "Record", fields: Sequence[str]) -> Iterator[Any]:
         yield found if len(found) > 1 else next(iter(found), None)
 
 
-def _write_all_fields(records: Iterable["Record"]) -> None:
+def _write_all_fields(records: Iterable["Record"], output: CsvOutput) -> None:
     """Write a column for every field. The last record may bring a new one, so all rows are spooled first."""
-    output = CsvOutput()
     places: dict[str | None, int] = {}  # the column of each path; column 0 has the key
     characters = 0
     with tempfile.SpooledTemporaryFile(SPOOLED_BYTES_MAX) as spool:

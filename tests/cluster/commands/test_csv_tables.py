@@ -57,6 +57,15 @@ def test_each_field_has_a_column_also_if_only_the_last_record_has_it(client, run
     assert (refused.code, refused.out, "--field" in refused.err) == (1, b"", True)
 
 
+@pytest.mark.parametrize("command", [["query"], ["query", "--field", "city"], ["aggregate", "--by", "at:hour"]])
+def test_bom_puts_one_byte_order_mark_before_the_header(client, run, command):
+    client.set("t/1", '{"city": "Köln", "at": "2026-01-31T12:34:56Z"}')
+    plain = run(*command, *SCAN)
+    assert len(rows_in(plain)) == 2
+    assert run(*command, *SCAN, "--bom").out == b"\xef\xbb\xbf" + plain.out
+    assert "add -o csv" in run(*command, "--bom").err
+
+
 def test_no_cell_and_no_name_is_a_formula(client, run):
     texts = {"=1+1": "'=1+1", " @a": "' @a", "-2+3": "'-2+3", "a;=b": "a;'=b", "\t=a": "\t'=a", "-2.50": "-2.50"}
     for number, text in enumerate(texts):
