@@ -133,3 +133,8 @@ FINDS_ANCHOR_LEVEL = 7
 
 OUTCOME_SWEEPS_LEVEL = 8
 """Leaders propose sweeps, which enlarge a partition's table of outcomes and delete its expired rows."""
+
+# Level 9
+
+CLOCK_PERIODS_LEVEL = 9
+"""Every leader can group an aggregate by the hour or the minute."""

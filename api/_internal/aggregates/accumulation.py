@@ -16,7 +16,7 @@ from ...errors import Reason, error_for, format_key
 from ...proto.ringhold.v1.aggregates_pb2 import AggregatePart
 from ..indexes.conversions import Conversion
 from ..slicing import Sliced
-from .aggregations import AGGREGATIONS_CACHED_MAX, Aggregation, Field, Function, Measure
+from .aggregations import AGGREGATIONS_CACHED_MAX, Aggregation, Field, Function, Measure, Period
 from .columns import CELL_WORK, ColumnReader
 from .values import (
     EXACT,
@@ -57,7 +57,12 @@ _NUMBERS_OR_THEIR_TEXTS = re.compile(rb'(?:(?:"%b"|%b),)*+' % (_PLAIN, _PLAIN))
 _TIMES_IN_UTC = re.compile(
     rb'(?:"[0-9-]{10}[T ](?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:\.[0-9]{1,9})?+(?:Z|\+00:00)",)*+'
 )
-_DAY_END = len(b'"2026-01-31')
+_DAY_CUT = len(b'"2026-01-31'), b'"'
+_CLOCK_CUTS = {
+    Period.HOUR: (len(b'"2026-01-31T12'), b':00:00Z"'),
+    Period.MINUTE: (len(b'"2026-01-31T12:00'), b':00Z"'),
+}
+"""How much of a time in UTC decides its period, and what makes a value of that part."""
 _NO_VALUE = frozenset((b"", b"null"))
 
 
@@ -117,9 +122,10 @@ class GroupField:
         if self._known_bytes >= KNOWN_KEYS_BYTES_MAX:
             self._known = dict.fromkeys(_NO_VALUE, "null")
             self._known_bytes = 0
-        is_utc_period = self.field.period and self.field.stored.zone in (None, UTC_ZONE)
-        if is_utc_period and _TIMES_IN_UTC.fullmatch(b",".join(texts) + b","):  # times rarely repeat, but days do
-            texts = [text[:_DAY_END] + b'"' for text in texts]
+        period, is_utc = self.field.period, self.field.stored.zone in (None, UTC_ZONE)
+        if period and is_utc and _TIMES_IN_UTC.fullmatch(b",".join(texts) + b","):  # times rarely repeat, periods do
+            length, ending = _CLOCK_CUTS.get(period, _DAY_CUT)
+            texts = [text[:length] + ending for text in texts]
         known = self._known
         yield CELL_WORK * len(texts)
         if unknown := set(texts).difference(known):

@@ -28,12 +28,22 @@ class Function(IntEnum):
 
 
 class Period(StrEnum):
-    """A part of the calendar. Its value is the date of its first day, which for a week is a Monday."""
+    """A part of the calendar or of the clock.
+
+    The key of the former is the date of its first day, which for a week is a Monday. That of the latter is its first
+    moment, because a clock that is set back shows the same hour twice.
+    """
 
     YEAR = "year"
     MONTH = "month"
     WEEK = "week"
     DAY = "day"
+    HOUR = "hour"
+    MINUTE = "minute"
+
+    @property
+    def is_of_clock(self) -> bool:
+        return self in (Period.HOUR, Period.MINUTE)
 
 
 _PERIOD = re.compile(rf"((?:[^:\\]|\\.)*):({'|'.join(Period)})(:.*)?", re.DOTALL)
@@ -41,7 +51,7 @@ _PERIOD = re.compile(rf"((?:[^:\\]|\\.)*):({'|'.join(Period)})(:.*)?", re.DOTALL
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field to group by or to measure. With a `period`, it is converted as a datetime, and also takes dates."""
+    """A field to group by or to measure. With a `period`, it is a datetime, or for a day and longer a date."""
 
     stored: IndexField
     period: Period | None = None
@@ -74,7 +84,7 @@ class Field:
     @property
     def conversion(self) -> Conversion | None:
         """The type of the values in a result."""
-        return Conversion.DATE if self.period else self.stored.conversion
+        return Conversion.DATE if self.period and not self.period.is_of_clock else self.stored.conversion
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,6 +115,11 @@ class Aggregation:
     @property
     def has_named_zone(self) -> bool:
         return any(each.stored.has_named_zone for each in (*self.group_by, *(each.field for each in self.measures)))
+
+    @property
+    def has_clock_period(self) -> bool:
+        fields = (*self.group_by, *(each.field for each in self.measures))
+        return any(each.period and each.period.is_of_clock for each in fields)
 
     def message(self) -> aggregates_pb2.Aggregation:
         message = aggregates_pb2.Aggregation(group_by=map(str, self.group_by), skip_invalid=self.skip_invalid)

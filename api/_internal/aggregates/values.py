@@ -1,6 +1,7 @@
 """The values of an aggregate: how a field is read, how values are ordered, and their JSON between nodes and clients."""
 
 import json
+from bisect import bisect_left
 from datetime import UTC, date, datetime, timedelta
 from decimal import Context, Decimal, Inexact, InvalidOperation
 from typing import Any, NamedTuple, TypeAlias
@@ -35,6 +36,7 @@ TYPE_NAMES = {NUMBER: "a number", TEXT: "a string", OBJECT: "an object", ARRAY: 
 TOO_LARGE = f"has more than {VALUE_BYTES_MAX} bytes"
 UTC_ZONE = TimeZone("UTC")
 
+_SECOND = timedelta(seconds=1)
 _FROM_ONE = bytes.maketrans(bytes(range(10)), bytes(range(1, 11)))
 _INVERTED = bytes(reversed(range(256)))
 
@@ -64,6 +66,8 @@ def read_value(text: bytes, field: Field) -> Ranked:
     if rank != TEXT:
         raise Unusable(f"is {TYPE_NAMES[rank]}, which :{conversion} does not convert")
     try:
+        if field.period and field.period.is_of_clock:
+            return CONVERTED, first_moment(_moment_of(content, field), field.period, field.stored.zone or UTC_ZONE)
         if field.period:
             return CONVERTED, first_day(_local_day(content, field), field.period)
         return ranked(convert_text(content, conversion, field.stored.zone))
@@ -76,15 +80,38 @@ def read_value(text: bytes, field: Field) -> Ranked:
 def _local_day(text: str, field: Field) -> date:
     if (day := day_of(text)) is not None:
         return day
+    return day_in(field.stored.zone or UTC_ZONE, _moment_of(text, field))
+
+
+def _moment_of(text: str, field: Field) -> datetime:
     moment = convert_text(text, Conversion.DATETIME, field.stored.zone)
     assert isinstance(moment, datetime)
-    return day_in(field.stored.zone or UTC_ZONE, moment)
+    return moment
+
+
+def first_moment(moment: datetime, period: Period, zone: TimeZone) -> datetime:
+    """When the hour or minute began that the zone's clocks show at `moment`, in UTC. A change of the clocks begins one.
+
+    >>> str(first_moment(datetime(2026, 3, 1, 12, 15, tzinfo=UTC), Period.HOUR, TimeZone.parse("+05:30")))
+    '2026-03-01 11:30:00+00:00'
+    """
+    offset = zone.offset_at(moment)
+    moment = moment.astimezone(UTC).replace(microsecond=0)
+    shown = moment + offset
+    passed_s = shown.second + (60 * shown.minute if period is Period.HOUR else 0)
+    start = moment - passed_s * _SECOND
+    if zone.offset_at(start) == offset:
+        return start
+    # The clocks were changed by a part of the period, as on Lord Howe Island, so they never showed its beginning.
+    return start + _SECOND * bisect_left(
+        range(passed_s), True, key=lambda seconds: zone.offset_at(start + seconds * _SECOND) == offset
+    )
 
 
 def first_day(day: date, period: Period) -> date:
     """The first day of the period that has `day`.
 
-    >>> [str(first_day(date(2026, 3, 1), each)) for each in Period]
+    >>> [str(first_day(date(2026, 3, 1), each)) for each in Period if not each.is_of_clock]
     ['2026-01-01', '2026-03-01', '2026-02-23', '2026-03-01']
     """
     match period:

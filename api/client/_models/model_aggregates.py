@@ -56,8 +56,8 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
     problem = ""
     if any(each.is_array for each in described.steps):
         problem = "is a list or lies in one, and an aggregate does not look at the elements of a list"
-    elif period and conversion not in (Conversion.DATETIME, Conversion.DATE):
-        problem = f"is not a date or datetime, so it has no {period}"
+    elif period and conversion not in (having := _conversions_with(Period(period))):
+        problem = f"is not a {' or '.join(having)}, so it has no {period}"
     elif zone and conversion is not Conversion.DATETIME:
         problem = "is not a datetime, so it has no zone"
     elif operator in ("$sum", AVERAGE) and not all(map(may_be_number, kinds)):
@@ -73,6 +73,10 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
         calendar = parse_zone(zone or described.zone or "UTC") if is_period_of_time else field.stored.zone
         return Field(replace(field.stored, conversion=Conversion.DATETIME, zone=calendar), Period(period)), unchanged
     return Field(field.stored), unchanged if operator == "$count" or caseless else loader_of(operator, described)
+
+
+def _conversions_with(period: Period) -> tuple[Conversion, ...]:
+    return (Conversion.DATETIME,) if period.is_of_clock else (Conversion.DATE, Conversion.DATETIME)
 
 
 class ModelAggregation:

@@ -14,7 +14,9 @@ from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import CLOCK_PERIODS_LEVEL
 from ....ring.topology import Topology
+from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import AggregateSpec
 from ..large_queries import QueryWeight
 from ..planning.criteria_planning import QueryPlan, check_criteria
@@ -55,6 +57,8 @@ class Aggregates:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
+        if aggregation.has_clock_period and topology.feature_level < CLOCK_PERIODS_LEVEL:
+            raise not_enabled(CLOCK_PERIODS_LEVEL, topology.feature_level)
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)

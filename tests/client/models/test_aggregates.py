@@ -52,3 +52,13 @@ async def test_a_collection_aggregates_by_its_index_and_within_its_shards():
         assert (await orders.aggregate(measures, filter={"customer": "ann"})).total == of_ann.total
         with pytest.raises(InvalidRequest, match=r'add Index\("by_items", "items"\)'):
             await orders.aggregate(measures, filter={"items": 2})
+
+
+@virtual_time
+async def test_a_collection_groups_by_the_hour_of_a_zone():
+    async with client_of() as client:
+        orders = client.collection(Order, prefix="order/")
+        times = [datetime(2026, 1, 31, 12, minute, tzinfo=UTC) for minute in (29, 30, 59)]
+        await orders.set_many((str(each.minute), Order("ann", Decimal(1), each)) for each in times)
+        report = await orders.aggregate({}, group_by="created:hour:zone=Asia/Kolkata", allow_scan=True)
+        assert [(each.key, each.count) for each in report.groups] == [(times[1].replace(hour=11), 1), (times[1], 2)]

@@ -7,6 +7,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import ROUND_DOWN, Decimal, localcontext
 from enum import Enum
 from functools import partial
+from itertools import groupby
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -150,6 +151,35 @@ def test_a_period_follows_the_calendar_of_its_zone(zone, name):
     result = aggregate([{"t": each.isoformat()} for each in moments], {}, f"t:day:zone={zone}", batch=50)
     days = [each.astimezone(ZoneInfo(name)).date() for each in moments]
     assert {each.key: each.count for each in result.groups} == {day: days.count(day) for day in days}
+
+
+@pytest.mark.parametrize(
+    ("zone", "starts"),
+    [
+        ("UTC", ["2026-01-31T23:00"]),
+        ("Europe/Berlin", ["2026-03-28T23:00", "2026-10-24T23:00"]),
+        ("Asia/Kathmandu", ["2026-01-31T16:15"]),
+        ("America/St_Johns", ["2026-03-08T03:30", "2026-11-01T02:30"]),
+        ("Australia/Lord_Howe", ["2026-04-04T13:00", "2026-10-03T13:30"]),
+    ],
+)
+@pytest.mark.parametrize(("period", "step_s", "shown"), [("hour", 300, "%F %H %z"), ("minute", 20, "%F %R %z")])
+def test_an_hour_or_minute_lasts_while_the_clocks_show_it(zone, starts, period, step_s, shown):
+    """Its key is its first moment, also around changes of the clocks by an hour or half of one."""
+    starts = [datetime.fromisoformat(f"{each}Z") for each in starts]
+    moments = [start + timedelta(seconds=step_s * step) for start in starts for step in range(50)]
+    periods = [list(each) for _, each in groupby(moments, lambda it: it.astimezone(ZoneInfo(zone)).strftime(shown))]
+    values = [{"t": (each + timedelta(seconds=1.5)).isoformat()} for each in moments]
+    result = aggregate(values, {}, f"t:{period}:zone={zone}", batch=30)
+    assert [(each.key, each.count) for each in result.groups] == [(each[0], len(each)) for each in periods]
+
+
+def test_a_date_has_no_hour():
+    for text in ("2026-01-31", "2026-02-30T00:00:00Z"):
+        with pytest.raises(Conflict, match="the field 't'"):
+            aggregate([{"t": text}], {}, "t:hour")
+    with pytest.raises(ModelMismatch, match="is not a datetime, so it has no minute"):
+        aggregate([], {}, "day:minute", model=Order)
 
 
 def test_a_period_takes_dates_and_refuses_days_that_do_not_exist():
