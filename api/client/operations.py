@@ -449,11 +449,11 @@ def literal_ttl(ttl_s: float | None) -> timedelta | None:
     return None if ttl_s is None else timedelta(seconds=ttl_s)
 
 
-def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
-    """Checks the TTL arguments of a patch that creates no record."""
+def check_patch_ttl(ttl: Duration | None, keep_ttl: bool, *, upsert: bool = False) -> None:
+    """Checks the TTL arguments of a patch. Unless it may create a record, a `ttl` must replace the present one."""
     if ttl is not None:
         checked_ttl_ms(ttl)  # a collection may use it only after some pages
-    if check_bool("keep_ttl", keep_ttl) and ttl is not None:
+    if check_bool("keep_ttl", keep_ttl) and ttl is not None and not upsert:
         message = "the ttl of a patch is for the record that upsert creates; to replace a TTL, add keep_ttl=False"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
 

@@ -85,6 +85,8 @@ class KeySpace(Protocol[Decoded, Key]):
 
     def _patched(self, record: Record, changes: Any, edits: Any, given: "Sequence[GivenObject]") -> bytes: ...
 
+    def _upserted(self, whole_key: bytes, changes: Any, edits: Any) -> bytes: ...
+
     def _transaction_selection(
         self,
         filter: Filter | None,
@@ -243,24 +245,28 @@ class TransactionScope(Generic[Decoded, Key]):
         key: AnyKey,
         changes: Fields | None = None,
         *,
+        upsert: bool = False,
         ttl: Duration | None = None,
         keep_ttl: bool = True,
         **edits: Unpack[MergeOptions],
     ) -> None:
         """Reads the record and updates it on commit, following the `patch` rules of the client, view or collection.
 
-        Raises KeyNotFound if the record is missing. The record keeps its explicit index entries, and its TTL unless
-        `keep_ttl` is false.
+        A missing record raises KeyNotFound, unless `upsert` is true; the new record then expires after `ttl`. An
+        existing record keeps its explicit index entries, and its TTL unless `keep_ttl` is false.
         """
         check_edit_names(edits)
-        check_patch_ttl(ttl, keep_ttl)
+        check_patch_ttl(ttl, keep_ttl, upsert=check_bool("upsert", upsert))
         (whole_key,) = self._fetch([key])
-        is_only_ttl = not keep_ttl and changes is None
+        if not keep_ttl and changes is None:  # a new TTL is enough for a patch
+            changes = {}
         with self._reads.lock_of(whole_key):
-            record = self._existing(whole_key)
-            given = self._reads.given.get(whole_key, ())
-            value = self._space._patched(record, {} if is_only_ttl else changes, edits, given)
-            write = Set(whole_key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl)
+            if upsert and self._reads.record(whole_key) is None:
+                write = Set(whole_key, self._space._upserted(whole_key, changes, edits), ttl=ttl)
+            else:
+                record = self._existing(whole_key)
+                value = self._space._patched(record, changes, edits, self._reads.given.get(whole_key, ()))
+                write = Set(whole_key, value, record.indexes, ttl=None if keep_ttl else ttl, keep_ttl=keep_ttl)
             self._reads.write(whole_key, write, self._space._before_write)
 
     def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:

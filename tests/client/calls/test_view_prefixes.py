@@ -49,3 +49,12 @@ async def test_records_under_a_prefix_without_a_separator_stay_usable():
         await orders.transaction(lambda txn: txn.patch("7", {"customer": "bob"}))
         assert [(each.key, each.value) async for each in view.scan()] == [(b"7", {"customer": "bob"})]
         assert await orders.delete_range(prefix="") == 1
+
+
+@virtual_time
+async def test_the_scan_of_a_view_returns_only_keys_if_asked():
+    async with client_of() as client:
+        await client.set_many({"device/1": "a", "other/2": "b"})
+        view = client.namespace("device/")
+        assert [each async for each in view.scan(keys_only=True)] == [b"1"]
+        assert [each.value async for each in view.scan(keys_only=False)] == [b"a"]
