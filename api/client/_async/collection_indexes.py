@@ -96,6 +96,7 @@ class AsyncCollectionIndexes:
                 name = index.definition.name
                 if name not in existing or existing[name].state != "READY":
                     existing[name] = await self._create_index(index, listing, wait=waits, timeout=timeout)
+        self._sender.recent_indexes.forget()
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
         self._may_write = True
@@ -178,7 +179,7 @@ class AsyncCollectionIndexes:
         recent = self._sender.recent_indexes
         recent.indexes = tuple((await index_listing(self._sender, timeout)).indexes.values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-        return selection.served_by(self._undeclared_among(recent.indexes))
+        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
@@ -189,7 +190,7 @@ class AsyncCollectionIndexes:
             timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return await self.with_present(selection, timeout_s)
-        return selection.served_by(self._undeclared_among(recent.indexes))
+        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     async def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
         """Returns the order's time fields, each with the zones of its indexes in which the clock skips times."""

@@ -97,6 +97,7 @@ class CollectionIndexes:
                 name = index.definition.name
                 if name not in existing or existing[name].state != "READY":
                     existing[name] = self._create_index(index, listing, wait=waits, timeout=timeout)
+        self._sender.recent_indexes.forget()
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
         self._may_write = True
@@ -179,7 +180,7 @@ class CollectionIndexes:
         recent = self._sender.recent_indexes
         recent.indexes = tuple((index_listing(self._sender, timeout)).indexes.values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-        return selection.served_by(self._undeclared_among(recent.indexes))
+        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
@@ -190,7 +191,7 @@ class CollectionIndexes:
             timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return self.with_present(selection, timeout_s)
-        return selection.served_by(self._undeclared_among(recent.indexes))
+        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
         """Returns the order's time fields, each with the zones of its indexes in which the clock skips times."""

@@ -428,8 +428,7 @@ def run_planned(
     page token may belong to the model's own indexes, which come third.
     """
     indexes.before_query(timeout, writes=writes)
-    is_widened = selection.filter.is_widened  # whether the filter also allows for other stored forms
-    chosen = indexes.with_recent(selection, timeout) if is_widened else selection
+    chosen = indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection
     refused: set[str | None] = set()
     while True:
         try:
@@ -438,7 +437,7 @@ def run_planned(
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise
             refused.add(chosen.filter.sent)
-            others = [indexes.with_present(selection, timeout)] if is_widened else []
+            others = [indexes.with_present(selection, timeout)] if selection.depends_on_indexes else []
             others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
             if not (others := [each for each in others if each.filter.sent not in refused]):
                 raise _with_advice(error, selection) from None

@@ -94,6 +94,10 @@ class RecentIndexes:
     indexes: tuple[DeclaredIndex, ...] = ()
     due_at_s: float = float("-inf")
 
+    def forget(self) -> None:
+        """Makes the next query look again, after this client has changed an index."""
+        self.indexes, self.due_at_s = (), float("-inf")
+
 
 def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
     indexes = {each.definition.name: declared_index_of(each) for each in response.indexes}

@@ -8,7 +8,7 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 
 import json
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import starmap
@@ -54,6 +54,7 @@ from .model_operands import (
 )
 from .model_orders import ModelOrder, condition_for_not_none
 from .model_partial_indexes import IndexScope, PartialFilters, stored_conditions, with_filters
+from .model_shard_indexes import certain_paths, declared_for_shard, may_be_certain
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .models import ModelMismatch
 
@@ -120,6 +121,7 @@ class ModelFilter:
     doubts. What an index in the `scope` may serve is not widened, but sent as the model writes its field. Likewise
     `sent` has the filters of partial indexes that follow from it. It leaves room for the stored condition `further`
     within the limits of a filter. A `lookup` (model_lookups.py) stands for a whole filter that an index serves.
+    No record has an unusual value in the `certain` paths (model_shard_indexes.py), so they are not widened for one.
     """
 
     def __init__(
@@ -130,7 +132,9 @@ class ModelFilter:
         scope: IndexScope | None = None,
         further: Written | None = None,
         lookup: ModelLookup | None = None,
+        certain: Collection[str] = (),
     ) -> None:
+        self._certain = certain
         self._model = model
         self._given = given
         self._further = further or {}
@@ -215,7 +219,8 @@ class ModelFilter:
             self._reads_computed = self.may_refuse = True
         if served and any(starmap(misjudged_times, operands)):
             served = self._covering(name, served)
-        if doubts == [] or served == operators_of(condition):
+        is_certain = name in self._certain and doubts == descriptor_of(self._model, name).doubts()
+        if doubts == [] or served == operators_of(condition) or (is_certain and _has_only_bounds(condition)):
             counts_exactly = doubts == [] or _equals_usual_values(condition, operands)
             return Part(test, written, written, doubts, written, counts_exactly)
         indexed = Translation(self._model).of_filter({name: served}) if served else {}
@@ -358,6 +363,12 @@ def _equals_usual_values(condition: Any, operands: Sequence[tuple[FieldDescripto
     return True
 
 
+def _has_only_bounds(condition: Any) -> bool:
+    """Whether it is an equality or a range. Other conditions can match NaN, which an index does not refuse."""
+    operators = operators_of(condition)
+    return operators.keys() <= {"$eq", *ORDERS} and None not in operators.values()
+
+
 def _test_as_written(written: Written) -> Test:
     """Returns a test of the serialized object: a serializer may need other fields, or turn a list into a string."""
     stored = parse_filter(text_of(written))
@@ -429,6 +440,7 @@ class PlannedSelection:
 
     With one value for the shard key, the prefix is that of its shard. `undeclared` are the indexes that the cluster has
     on the records beside those of the model. Unless the call `may_scan`, an index also serves `$ne: None`.
+    The indexes that the cluster has `listed` decide whether the call of a shard can add its shard key to the filter.
     """
 
     def __init__(
@@ -438,6 +450,7 @@ class PlannedSelection:
         given: Filter | None,
         order_by: OrderBy | None = None,
         undeclared: Sequence[DeclaredIndex] = (),
+        listed: Sequence[DeclaredIndex] | None = None,
         may_scan: bool = True,
     ) -> None:
         self._may_scan = may_scan
@@ -454,12 +467,14 @@ class PlannedSelection:
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
         narrowed = {*narrowed_paths(written), *self.order.paths[:1]} if lookup is None else set(written)
+        self._shard_paths = self._paths_with_shard_key(narrowed)
+        certain = self._certain_paths(listed)
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
         indexes = list(_indexed_paths(model, covering, narrowed))
         self._indexed = {path for each in indexes for path in each.fields}
         further = self.order.condition
         texts = [text for each in indexes for text in each.filters]
-        if lookup is not None and indexes and not texts:
+        if lookup is not None and indexes and not texts and not certain:
             check_case(model, lookup.field.path, lookup.value)
             self.filter = ModelFilter(model=model, given=written, lookup=lookup)
             return
@@ -468,11 +483,42 @@ class PlannedSelection:
         filters = replace(filters, texts=[each for each in texts if each in met])
         never_none = frozenset(each for each in self.order.paths[:1] if descriptor_of(model, each).all_values())
         scope = IndexScope(filters, indexes, never_none)
-        self.filter = ModelFilter(model=model, given=written, scope=scope, further=further)
+        self.filter = ModelFilter(model=model, given=written, scope=scope, further=further, certain=certain)
+        if certain:
+            self._narrow_by_shard_key()
         if any(descriptor_of(model, each).is_computed for each in self.order.paths):
             self.filter.require_current_computed()
         if not (may_scan or further) and self.prefix == keys.indexed_prefix:
             self._narrow_by_not_none(indexes)
+
+    @property
+    def _omitted_shard_key(self) -> str | None:
+        """The path of the shard key, if the call is made on a shard and its filter does not give that key."""
+        keys = self._keys
+        if not isinstance(keys, ShardedKeys) or keys.value is None:
+            return None
+        return None if keys.shard_key.path in narrowed_paths(self._given) else keys.shard_key.path
+
+    def _paths_with_shard_key(self, used: Collection[str]) -> set[str]:
+        """The fields of the model's indexes that would serve the call if its filter had the omitted shard key."""
+        if not used or self._omitted_shard_key is None:
+            return set()
+        assert isinstance(self._keys, ShardedKeys)
+        return {path for fields in declared_for_shard(self._keys, used) for path in fields}
+
+    def _certain_paths(self, listed: Sequence[DeclaredIndex] | None) -> set[str]:
+        """Those of the `_shard_paths` that are certain, or none if the shard key is not."""
+        if listed is None or not self._shard_paths:
+            return set()
+        assert isinstance(self._keys, ShardedKeys)
+        certain = certain_paths(self._keys, self._shard_paths, listed)
+        return certain if self._keys.shard_key.path in certain else set()
+
+    def _narrow_by_shard_key(self) -> None:
+        keys = self._keys
+        assert isinstance(keys, ShardedKeys)
+        self.filter.narrow(Translation(self._model).of_filter({keys.shard_key.path: keys.value}))
+        self._indexed |= self._shard_paths - {keys.shard_key.path}
 
     def _narrow_by_not_none(self, indexes: Sequence[IndexedPaths]) -> None:
         """Lets an index serve `$ne: None`. That reads the whole index, so it is done only if no other index serves."""
@@ -484,11 +530,21 @@ class PlannedSelection:
             path = next((each for each in self.order.paths[:1] if each in usable), usable[0])
             self.filter.narrow(condition_for_not_none(self._model, path))
 
-    def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
-        if not undeclared:
+    @property
+    def depends_on_indexes(self) -> bool:
+        """Whether the indexes that the cluster has can allow a narrower filter."""
+        return self.filter.is_widened or bool(self._shard_paths)
+
+    def served_by(self, undeclared: Sequence[DeclaredIndex], listed: Sequence[DeclaredIndex]) -> "PlannedSelection":
+        if not undeclared and not self._shard_paths:
             return self
         return PlannedSelection(
-            keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared, may_scan=self._may_scan
+            keys=self._keys,
+            given=self._given,
+            order_by=self._order_by,
+            undeclared=undeclared,
+            listed=listed,
+            may_scan=self._may_scan,
         )
 
     @property
@@ -540,6 +596,10 @@ class PlannedSelection:
         ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
         equal = list(suggested_fields(self._given, ("$eq", "$in")))
         last = self.order.named if self.order.named and (needs_order or equal) else ranges[:1]
+        shard_key = self._omitted_shard_key
+        if shard_key and self._shard_paths and not may_be_certain(descriptor_of(model, shard_key)):
+            return f"The model's code may change {shard_key}, so its index serves only a filter that gives its value."
+        equal = [shard_key, *equal] if shard_key and (equal or last) else equal
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
         if not fields and not self._may_scan:

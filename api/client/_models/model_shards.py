@@ -171,11 +171,12 @@ class CollectionKeys:
 
 
 class ShardedKeys(CollectionKeys):
-    """The keys under the prefix `root` with a shard key: those of the shard `tag`, or else all, each with its tag."""
+    """The keys under the prefix `root` with a shard key: those of the shard `value`, or else all, each with its tag."""
 
     def __init__(
-        self, *, model: type, root: bytes, key_type: KeyType, shard_key: ShardKey, tag: bytes | None = None
+        self, *, model: type, root: bytes, key_type: KeyType, shard_key: ShardKey, value: ShardValue | None = None
     ) -> None:
+        tag = None if value is None else shard_key.tag(value)
         if b"{" in root:
             message = f"the prefix {format_key(root)} has a brace, which would decide the partition, not the shard key"
             raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
@@ -183,13 +184,17 @@ class ShardedKeys(CollectionKeys):
         self.indexed_prefix = root + b"{"
         self.root = root
         self.shard_key = shard_key
+        self.value = value
         self._tag = tag
 
     def of_shard(self, value: ShardValue) -> "ShardedKeys":
         if self._tag is not None:
             raise self._error(f"{format_key(self.prefix)} is one shard already: call this on the whole collection")
-        tag = self.shard_key.tag(value)
-        return ShardedKeys(model=self.model, root=self.root, key_type=self.key_type, shard_key=self.shard_key, tag=tag)
+        if value is None:  # it would stand for all shards
+            raise self._error(f"{self.shard_key.label} can't be None")
+        return ShardedKeys(
+            model=self.model, root=self.root, key_type=self.key_type, shard_key=self.shard_key, value=value
+        )
 
     def whole(self, key: AnyKey) -> bytes:
         own = key_bytes(key)

@@ -1,0 +1,58 @@
+"""Lets the query of a shard use an index that has the shard key, although its filter does not repeat that key.
+
+The nodes choose such an index only for a filter with a condition on the shard key. The application has not written
+one, so the added condition must lose no record that the shard would otherwise return. It is added only if the nodes are
+*certain* to read the field as the model does. A field is certain in two cases:
+
+* It has no doubts (model_selections.py), as a plain string has none.
+* Its only doubt is a value in an unusual form, such as a date that is stored as a number, and a ready index converts
+  the field. That index has refused every such record.
+
+The same rule decides which conditions of the application can bound the range that is read from the index.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+
+from ..._internal.indexes.index_fields import IndexField
+from ..._internal.indexes.time_zones import by_name
+from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
+from .model_descriptors import FieldDescriptor, descriptor_of
+from .model_indexes import CASELESS, ModelIndexField
+from .model_shards import ShardedKeys
+
+
+def declared_for_shard(keys: ShardedKeys, used: Collection[str]) -> Iterator[Sequence[str]]:
+    """The fields of each index of the model that can serve a shard's query, given the shard key.
+
+    `used` has the paths that the filter narrows, and the first of the order.
+    """
+    shard_key = keys.shard_key.path
+    for index in getattr(keys.model, "__indexes__", ()):
+        others = [each.removesuffix(CASELESS) for each in index._unsigned_fields if each != shard_key]
+        if shard_key in index._unsigned_fields and others and others[0] in used:
+            yield index._unsigned_fields
+
+
+def may_be_certain(field: FieldDescriptor) -> bool:
+    """Whether the field is certain once the model's indexes are ready. The nodes never know what its code does."""
+    return field.usual_values is not None and not field.with_unknown_default()
+
+
+def certain_paths(keys: ShardedKeys, paths: Collection[str], listed: Sequence[DeclaredIndex]) -> set[str]:
+    """Those of the paths that are certain, given the indexes of the cluster. Empty unless one has the shard key."""
+    ready = [it for it in listed if it.state is DeclaredIndexState.READY and keys.prefix.startswith(it.prefix)]
+    indexed = [(field, index) for index in ready for field in definition_of(index).fields]
+    shard_key = _as_indexed(keys.model, descriptor_of(keys.model, keys.shard_key.path))
+    if all(field.path != shard_key.path for field, _ in indexed):
+        return set()
+    converted = {by_name(str(field)) for field, index in indexed if field.is_typed and not index.filter}
+    fields = [descriptor_of(keys.model, each) for each in paths if not each.endswith(CASELESS)]
+    return {
+        field.path
+        for field in filter(may_be_certain, fields)
+        if field.doubts() == [] or by_name(str(_as_indexed(keys.model, field))) in converted
+    }
+
+
+def _as_indexed(model: type, field: FieldDescriptor) -> IndexField:
+    return ModelIndexField(model=model, path=field.path, zone=field.zone).stored
