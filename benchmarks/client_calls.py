@@ -14,6 +14,7 @@ from ringhold import AsyncClient, ClientConfig, Set
 from ringhold.api.client._async import connections as async_connections
 from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.ring.topology import FEATURE_LEVEL
 
 from .bodies import VALUE, key_of
 
@@ -38,6 +39,7 @@ RESULTS = {
 
 TOPOLOGY = cluster_pb2.TopologyResponse(
     cluster_id="c",
+    feature_level=FEATURE_LEVEL,
     epoch=1,
     nodes=[
         cluster_pb2.Node(id=each, name=each, grpc_address=each, state=cluster_pb2.NODE_STATE_NORMAL)

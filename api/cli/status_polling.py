@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
+from .._internal.wire.old_clusters import check_level
 from ..errors import RingholdError, Unavailable
 from .errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
 from .output import OutputFormat, console, json_line, tab_separated, write_stdout
@@ -48,6 +49,7 @@ def watch(client: "Client", form: OutputFormat, wide: bool = False) -> None:
 
 def statuses_until_settled(client: "Client") -> "Iterator[ClusterStatus]":
     for status in poll_status(client):
+        check_level(status.feature_level)
         yield status
         if status.is_settled:
             return

@@ -27,6 +27,7 @@ from ringhold.api.client.operations import Delete, Get, Increment, Set
 from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -34,6 +35,7 @@ PARTITIONS = 4
 MUTATIONS = (kv_pb2.SetRequest, kv_pb2.DeleteRequest, kv_pb2.IncrementRequest)
 TOPOLOGY = cluster_pb2.TopologyResponse(
     cluster_id="c",
+    feature_level=FEATURE_LEVEL,
     epoch=1,
     nodes=[cluster_pb2.Node(id=n, name=n, grpc_address=f"{n}:1", state=cluster_pb2.NODE_STATE_NORMAL) for n in "abc"],
     partitions=[

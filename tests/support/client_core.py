@@ -21,6 +21,7 @@ from ringhold.api.client._core.split_batch import SplitBatch
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import FEATURE_LEVEL
 
 PARTITIONS = 4
 ENDPOINTS = ("a:1", "b:1")
@@ -31,6 +32,7 @@ def topology(epoch: int = 1, log_time_ms: int = 7_000) -> cluster_pb2.TopologyRe
     normal = cluster_pb2.NODE_STATE_NORMAL
     return cluster_pb2.TopologyResponse(
         cluster_id="c",
+        feature_level=FEATURE_LEVEL,
         epoch=epoch,
         nodes=[cluster_pb2.Node(id=name, name=name, grpc_address=f"{name}:1", state=normal) for name in ("a", "b")],
         partitions=[

@@ -19,6 +19,7 @@ from ringhold.api._internal.wire.status import to_grpc_status, to_operation_erro
 from ringhold.api.errors import CLUSTER_ID_KEY, RingholdError, cluster_mismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc, kv_pb2, kv_pb2_grpc
 from ringhold.ring.hashing import key_hash, partition_of
+from ringhold.ring.topology import FEATURE_LEVEL
 
 from .fake_store import FakeStore, as_result, request_of
 
@@ -243,6 +244,7 @@ class FakeCluster:
         return cluster_pb2.TopologyResponse(
             cluster_name="fake",
             cluster_id=self.id,
+            feature_level=FEATURE_LEVEL,
             epoch=self.store.epoch,
             replication_factor=self.replication_factor,
             nodes=[self._node(number) for number in range(len(self.nodes))],
@@ -323,6 +325,7 @@ class FakeCluster:
             cluster_id=self.id,
             epoch=self.store.epoch,
             nodes=nodes,
+            feature_level=FEATURE_LEVEL,
             replication_factor=self.replication_factor,
             is_settled=not stage.moves and at_rest.issuperset(self.states.values()),
             moves=stage.moves,

@@ -6,6 +6,7 @@ import typer
 
 from ..._internal.durations import parse_duration
 from ..._internal.escaping import escaped
+from ..._internal.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level
 from ...errors import InvalidRequest
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
@@ -212,9 +213,11 @@ def upgrade_cluster(
     from ...client import RaiseFeatureLevel
 
     with options.connect() as client:
-        level = client.admin.status().feature_level
+        status = client.admin.status()
+        if any(each.reachable and each.feature_level_max < CLUSTER_LEVEL_MIN for each in status.nodes):
+            check_level(status.feature_level)  # no raise would reach the minimum
         change = client.admin.change(RaiseFeatureLevel(), dry_run=dry_run)
-    options.show(upgrade_view(level, change, is_dry_run=dry_run))
+    options.show(upgrade_view(status.feature_level, change, is_dry_run=dry_run))
 
 
 @app.subcommand(

@@ -5,10 +5,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..._internal.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level, level_too_low
 from ...errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported
 from ..declarations import Commands, argument, option
 from ..endpoints import UnusableEndpoints
-from ..errors import UsageError, error_message
+from ..errors import UsageError, error_message, print_note
 from ..options import ClientOptions, as_bytes
 from ..parsers import seconds_parser
 from ..status_polling import watch as watch_cluster
@@ -55,6 +56,7 @@ def show_health(
         try:
             with options.connect() as client:
                 status = client.admin.status()
+            check_level(status.feature_level)  # old nodes call a cluster healthy while replicas lag
         except InvalidRequest:
             raise
         except RingholdError as error:
@@ -119,7 +121,9 @@ def show_status(
         if watch:
             watch_cluster(client, options.output, wide)
         else:
-            options.show(status_view(client.admin.status(), wide))
+            options.show(status_view(status := client.admin.status(), wide))
+            if status.feature_level < CLUSTER_LEVEL_MIN:
+                print_note(f"other commands fail: {level_too_low(status.feature_level).message}")
 
 
 @app.subcommand("ring", "ringhold ring", "ringhold ring -o plain | cut -f2 | sort | uniq -c")

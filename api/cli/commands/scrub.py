@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..._internal.wire.old_clusters import check_level
 from ...errors import InDoubt
 from ..declarations import Commands, option
 from ..errors import ExitCode, UsageError, error_message, exit_code_of, print_error
@@ -72,10 +73,13 @@ def report_failures(reports: "Sequence[ScrubReport]", *, rebuild: bool) -> list[
 
 def scrub_targets(options: ClientOptions, node: str | None, all_nodes: bool) -> list[tuple[str, str]]:
     """Address and name of each node to scrub. The name is empty if only the address is known. Raises CommandFailed."""
+    from ...client._blocking.sender import sender_of
+
     with options.connect() as client:
-        if node is None and not all_nodes:
-            return [(options.connection().endpoints.split(",", maxsplit=1)[0].strip(), "")]
         known = [each for each in client.admin.topology().nodes if each.state != "REMOVED"]
+        check_level(sender_of(client).core.routing.feature_level)  # the scrub itself does not go through the client
+    if node is None and not all_nodes:
+        return [(options.connection().endpoints.split(",", maxsplit=1)[0].strip(), "")]
     named = [(each.grpc_address, each.name) for each in known if all_nodes or each.name == node]
     if not named:
         names = ", ".join(each.name for each in known)

@@ -7,13 +7,14 @@ from functools import partial
 
 from ....api._internal.indexes.time_zones import changed_zones
 from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
+from ....api._internal.wire.old_clusters import check_level
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
 from ....api.cli.output import size_text
 from ....api.cli.views.cluster import open_names
 from ....api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
 from ....api.client._core.declared_indexes import outdated_text
-from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, format_key
+from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
 from ....ring.hashing import hashed_part
 from ....ring.placement import partition_shortage
 from ...admin.health_advice import HEALTH_ADVICE, advice_by_reason
@@ -39,6 +40,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     try:
         with options.connect() as client:
             status = client.admin.status()
+            check_level(status.feature_level)
             of_indexes = list(check_index_rules(client)) if status.health != "NOT_SERVING" else []
             of_usage = list(check_usage(client, status)) if status.health != "NOT_SERVING" else []
             of_topology = list(check_topology(client, status)) if status.health != "NOT_SERVING" else []
@@ -49,6 +51,9 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
                 why_no_activity = f"descriptors and syncs are unknown: {error_message(error)}"
     except InvalidRequest:
         raise
+    except Unsupported as error:
+        yield Finding("failure", "versions", error_message(error), "Upgrade the cluster, or use its own `doctor`.")
+        return
     except AccessDenied as error:
         yield Finding("failure", "connection", error_message(error), "Use a token with the permission cluster.view.")
         return

@@ -25,6 +25,7 @@ from ringhold.api.client._transport.tls import make_context
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
+from ringhold.ring.topology import FEATURE_LEVEL
 
 PATIENT = ClientConfig(attempt_timeout_s=60, bulk_attempt_timeout_s=60)
 
@@ -48,7 +49,9 @@ class Node:
         self.topologies += 1
         node = {"id": IDENTITY[1], "grpc_address": self.address, "http_address": self.http_address}
         partition = {"leader": 0, "leader_age_ms": 0, "log_time_ms": 1_000}
-        return cluster_pb2.TopologyResponse(cluster_id=IDENTITY[0], epoch=1, nodes=[node], partitions=[partition])
+        return cluster_pb2.TopologyResponse(
+            cluster_id=IDENTITY[0], feature_level=FEATURE_LEVEL, epoch=1, nodes=[node], partitions=[partition]
+        )
 
     async def get(self, front: str, request: kv_pb2.GetRequest, _deadline) -> kv_pb2.GetResponse:
         if (front, request.key) == ("direct", b"wait"):

@@ -13,6 +13,7 @@ from ringhold.api.client._async.watchdog import LEADER_RECHECK_S, AsyncWatchdog
 from ringhold.api.client._core.calls import AttemptFailed, Fail, Finish, ResponseReceived, SendRequest
 from ringhold.api.client._core.routing import PROBES_AT_ONCE_MAX
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2, usage_pb2
+from ringhold.ring.topology import FEATURE_LEVEL
 
 SERVICE = "service:1"
 
@@ -22,6 +23,7 @@ def topology(nodes, *, has_leader=True):
     leadership = {"leader": nodes - 1, "log_time_ms": 1} if has_leader else {}
     return cluster_pb2.TopologyResponse(
         cluster_id="c",
+        feature_level=FEATURE_LEVEL,
         epoch=1,
         nodes=[{"id": f"n{each}", "grpc_address": f"n{each}:1", "state": "NODE_STATE_NORMAL"} for each in range(nodes)],
         partitions=[{"replicas": range(nodes - 3, nodes), **leadership}],

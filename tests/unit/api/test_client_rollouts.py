@@ -11,6 +11,7 @@ from support.scripted_network import ScriptedNetwork
 from ringhold import Set
 from ringhold.api.client._core.calls import Finish
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.ring.topology import FEATURE_LEVEL
 
 PODS = "abc"
 SERVICE = "service:1"
@@ -54,7 +55,9 @@ class Rollout:
             cluster_pb2.Partition(leader=home if home in alive else alive[0], term=int(now * 1000), log_time_ms=1)
             for home in (0, 1, 2, 0)
         ]
-        return cluster_pb2.TopologyResponse(cluster_id="c", epoch=1, nodes=nodes, partitions=partitions)
+        return cluster_pb2.TopologyResponse(
+            cluster_id="c", feature_level=FEATURE_LEVEL, epoch=1, nodes=nodes, partitions=partitions
+        )
 
 
 def slowest_write_s(seed, pause_s):

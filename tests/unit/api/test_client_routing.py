@@ -12,6 +12,7 @@ from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.errors import ClusterMismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Header
+from ringhold.ring.topology import FEATURE_LEVEL
 
 NORMAL = cluster_pb2.NODE_STATE_NORMAL
 REMOVED = cluster_pb2.NODE_STATE_REMOVED
@@ -33,7 +34,9 @@ def topology(*nodes: cluster_pb2.Node, leader: int | None = 0, epoch: int = 1) -
     if leader is not None:
         partition.leader = leader
         partition.leader_age_ms = 0
-    return cluster_pb2.TopologyResponse(cluster_id="c", epoch=epoch, nodes=nodes, partitions=[partition])
+    return cluster_pb2.TopologyResponse(
+        cluster_id="c", feature_level=FEATURE_LEVEL, epoch=epoch, nodes=nodes, partitions=[partition]
+    )
 
 
 def chosen(routing: Routing, now: float = 0.0, partition: int | None = None) -> set[str]:

@@ -13,6 +13,7 @@ from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.ring.topology import FEATURE_LEVEL
 
 
 def core_with_one_partition() -> ClientCore:
@@ -21,6 +22,7 @@ def core_with_one_partition() -> ClientCore:
     normal = cluster_pb2.NODE_STATE_NORMAL
     topology = cluster_pb2.TopologyResponse(
         cluster_id="c",
+        feature_level=FEATURE_LEVEL,
         epoch=1,
         nodes=[cluster_pb2.Node(id=name, name=name, grpc_address=f"{name}:1", state=normal) for name in ("a", "b")],
         partitions=[cluster_pb2.Partition(replicas=[1, 0], leader=0, leader_age_ms=0)],

@@ -20,6 +20,7 @@ from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import FEATURE_LEVEL
 
 KEYS = [b"key:%03d" % number for number in range(90)]
 READER = Permissions("reader", {Right.READ: (b"",)})
@@ -46,7 +47,9 @@ class CoreClient:
             nodes = [{"id": name, "grpc_address": f"{name}:1"} for name in "abc"]
             partitions = [{"leader": "abc".index(leader), "leader_age_ms": 0} for leader in self.leaders]
             epoch = self.cluster.topology.epoch
-            return cluster_pb2.TopologyResponse(cluster_id="c", epoch=epoch, nodes=nodes, partitions=partitions)
+            return cluster_pb2.TopologyResponse(
+                cluster_id="c", feature_level=FEATURE_LEVEL, epoch=epoch, nodes=nodes, partitions=partitions
+            )
         self.shares.append(request.shares)
         gateway = self.cluster.nodes[address[0]].gateway
         query = with_encrypted_tokens(gateway.get_by_index, ClusterSecrets((b"secret",)))
