@@ -56,8 +56,7 @@ class Limits:
     """Requests that the node processes at a time. More are refused as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
     requests_waiting_max: int = limit(8_192)
-    """Requests that wait while the event loop of the node is busy: on each direct connection, and in the `aio` server,
-    which cancels further ones. The default gRPC server leaves them in the socket."""
+    """Requests that wait on each direct connection while the event loop of the node is busy."""
     unread_answer_bytes_max: int = limit(128 * MIB)
     """Size of all responses that clients have not read yet, and of REST bodies that are still arriving. One client can
     use half of it. If there is no room, a request is refused as `OVERLOADED`."""

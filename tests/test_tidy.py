@@ -144,7 +144,6 @@ TASK_OWNERS = (
     "api/cli/",
     "api/bulk/",
     "node/cli/",
-    "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
     "node/peers/raft_websocket.py",
     "node/router/scatter.py",

@@ -1,12 +1,11 @@
 """The Backups service, which any gateway serves: consistent snapshots (`instants`), journals, modes and restores."""
 
-from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Catalog, GroupMode, LastBackup, Slot
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ...ring.access import Permissions
@@ -35,7 +34,6 @@ from .coordinator import SnapshotCoordinator, WantedSnapshot, journal_lost, keep
 from .leader import BackupLeader
 from .pages import BackupPageReader
 from .restoring import Restoring
-from .unfinished import has_unfinished_restore
 
 LEASE_MS_MIN = 1_000
 LEASE_MS_DEFAULT = 300_000
@@ -50,11 +48,8 @@ class BackupService:
         context: NodeContext,
         replication: Replication,
         gateway: Gateway,
-        read_catalog: Callable[[float], Awaitable[Catalog]],
     ) -> None:
         self._context = context
-        self._read_catalog = read_catalog
-        self._gateway = gateway
         self._router = router = gateway.router
         leader = BackupLeader(context, replication)
         pages = BackupPageReader(context=context, replica_set=replication.replica_set, pacer=replication.pacer)
@@ -76,23 +71,14 @@ class BackupService:
         request: pb2.BeginInstantRequest,
         deadline: float,
         _author: Author | None = None,
-        *,
-        refusal_of: Callable[[pb2.BeginInstantResponse], RingholdError | None] = lambda _: None,
     ) -> pb2.BeginInstantResponse:
-        """Take a snapshot. If `refusal_of` returns an error, the snapshot is ended, since the caller lacks its id."""
         lease_ms = checked_lease(request.lease_ms)
         if len(request.request_id) != REQUEST_BYTES:
             raise invalid(
                 f"the request_id of a snapshot must have {REQUEST_BYTES} bytes, not {len(request.request_id)}"
             )
         wanted = WantedSnapshot(request.request_id, lease_ms, request.begins_journal)
-        begun = await self._coordinator.begin(wanted, deadline)
-        if (refusal := refusal_of(begun)) is None:
-            return begun
-        await self.end(pb2.EndInstantRequest(instant=begun.instant), deadline)
-        if request.begins_journal:
-            await self.end_journal(pb2.EndJournalRequest(journal=begun.instant), deadline)
-        raise refusal
+        return await self._coordinator.begin(wanted, deadline)
 
     async def take_point(self, request: pb2.TakePointRequest, deadline: float) -> pb2.TakePointResponse:
         lease_ms = checked_lease(request.lease_ms)
@@ -233,13 +219,10 @@ class BackupService:
         request: pb2.PrepareRestoreRequest,
         deadline: float,
         _author: Author | None = None,
-        *,
-        check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.PrepareRestoreResponse:
         """Make each partition skip the versions that the records of a backup may have.
 
         With as many partitions as the backup, keys stay in theirs, so a cluster skips nothing for its own backup.
-        `check_indexes` can refuse a restore, but not one that has begun, which would then stay unfinished.
         """
         revisions = request.revisions
         if not revisions or (highest := max(revisions)) > NUMBER_MAX:
@@ -247,8 +230,6 @@ class BackupService:
         if len(request.restore_id) != RESTORE_ID_BYTES:
             raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
         has_same_partitions = len(revisions) == self._context.topology_store.topology.partitions
-        if check_indexes is not None and not await has_unfinished_restore(self._gateway, deadline):
-            check_indexes(await self._read_catalog(deadline))
 
         async def prepare(group: int) -> None:
             floor = revisions[partition_of_group(group)] if has_same_partitions else highest
@@ -263,13 +244,9 @@ class BackupService:
         request: pb2.RestoreRecordsRequest,
         deadline: float,
         user: Permissions | None = None,
-        *,
-        check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.RestoreRecordsResponse:
-        """Write a batch of records. `check_indexes` can refuse the dry run with which a restore begins."""
+        """Write a batch of records."""
         topology = self._context.topology_store.topology
-        if request.check_only and check_indexes is not None:
-            check_indexes(await self._read_catalog(deadline))
         return await self._restoring.restore(request, topology, user, deadline)
 
 

@@ -7,9 +7,7 @@ from ...api._internal.keys import prefix_end
 from ...api._internal.restore_positions import POSITION_PREFIX, position_in
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import UnfinishedRestore
-from ...api.proto.ringhold.v1.kv_pb2 import ScanRequest
 from ...ring.topology import SYSTEM_GROUP
-from ..gateway.gateway import Gateway
 from ..statemachine.encoding import decode_row
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
@@ -36,9 +34,3 @@ def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[Unf
                 if position := position_in(key, decode_row(verify_checksum(stored)).value):
                     description = f"{position.describe()} (position {key.decode()})"
                     yield UnfinishedRestore(description=description, makes_copies=bool(position.to_prefix))
-
-
-async def has_unfinished_restore(gateway: Gateway, deadline: float) -> bool:
-    """Whether any partition has the progress record of a restore. Raises the errors of a scan."""
-    page = await gateway.scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX), deadline)
-    return any(position_in(each.key, each.value) for each in page.records)

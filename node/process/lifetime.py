@@ -28,7 +28,6 @@ from ..runtime.garbage_collector import freeze_existing_objects
 from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.grpc.standard_services import add_standard_services
 from ..server.http import ClusterChecks
-from ..server.http2.server import Http2Server
 from ..server.listeners import bind
 from ..shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
 from ..storage.checksums import Damaged
@@ -164,7 +163,7 @@ async def run_once(
         folder = DataDirectory(config.data_dir)
         stack.callback(folder.close)
         folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
-        server = make_grpc_server(config.limits, config.grpc_server, config.memory)
+        server = make_grpc_server(config.limits, config.memory)
         stack.push_async_callback(server.stop, None)  # releases the port if the start fails
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
@@ -195,8 +194,7 @@ async def run_once(
         servers = await start_servers(node, opened.engine, checks, config, BoundPorts(server, listeners), stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
-        if isinstance(server, Http2Server):  # grpc.aio can end a connection only by its age
-            node.supervisor.spawn("connection renewal", renew_connections(node, server, BootClock()))
+        node.supervisor.spawn("connection renewal", renew_connections(node, server, BootClock()))
         if first_users is not None:
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:

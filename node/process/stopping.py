@@ -12,7 +12,7 @@ from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock, Clock
 from ..runtime.signals import stop_signals
-from ..server.http2.server import Http2Server, wait_until
+from ..server.http2.server import wait_until
 from ..shutdown.kubernetes import KubernetesPolicy
 from ..shutdown.policy import StopAction
 from ..shutdown.shutdown import (
@@ -107,12 +107,9 @@ async def drain(node: RunningNode, servers: RunningServers, drain_timeout_s: flo
     finishing = loop.create_task(finish_requests(servers, requests_s))
     try:
         async with asyncio.timeout(drain_timeout_s):
-            if isinstance(server, Http2Server):
-                await node.stop(lambda: finishing)
-                server.end_calls()
-                await server.stop(max(requests_end_at - loop.time(), LAST_RESPONSES_S_MIN))
-            else:  # grpc.aio sends GOAWAY only as a part of its stop, which also waits for the streams of other nodes
-                await asyncio.gather(node.stop(lambda: finishing), server.stop(requests_s))
+            await node.stop(lambda: finishing)
+            server.end_calls()
+            await server.stop(max(requests_end_at - loop.time(), LAST_RESPONSES_S_MIN))
     except TimeoutError:
         get_logger("node").warning("drain_timed_out", timeout_s=drain_timeout_s)
     finally:
@@ -125,8 +122,7 @@ async def finish_requests(servers: RunningServers, timeout_s: float) -> None:
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s), asyncio.TaskGroup() as tasks:
             tasks.create_task(servers.direct.stop(timeout_s))
-            if isinstance(servers.grpc_server, Http2Server):
-                await servers.grpc_server.drain()
+            await servers.grpc_server.drain()
             await wait_until(lambda: not servers.dispatcher.counters.in_flight)
 
 

@@ -10,7 +10,6 @@ import grpc
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.config import GrpcImplementation
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.runtime.supervisor import Supervisor
@@ -27,7 +26,7 @@ from ringhold.ring.topology import NO_ACCESS_RULES
 
 from .direct import RawDirect, direct_server
 
-Front = GrpcImplementation | Literal["direct"]
+Front = Literal["nghttp2", "direct"]
 FRONTS = ("nghttp2", "direct")
 
 SERVICE = "test.KV"
@@ -118,7 +117,7 @@ async def serving(calls: Dispatcher, limits: Limits, front: Front) -> AsyncItera
         async with direct_server(calls, limits) as served, RawDirect.connected(served.port) as connection:
             yield connection, f"127.0.0.1:{served.port}"
         return
-    server = make_grpc_server(limits, front)
+    server = make_grpc_server(limits)
     server.add_generic_rpc_handlers(client_services(calls))
     await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")

@@ -1,4 +1,4 @@
-"""Both implementations of the gRPC server, and a service whose methods are given by the test."""
+"""The node's gRPC server, grpcio's as its oracle, and a service whose methods are given by the test."""
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -23,7 +23,7 @@ def make_aio_server(options: Options) -> grpc.aio.Server:
 
 
 def make_http2_server(options: Options = ()) -> Http2Server:
-    """The default server, with the settings that correspond to these options of grpcio."""
+    """The node's server, with the settings that correspond to these options of grpcio."""
     fields = {
         "grpc.max_receive_message_length": ("anonymous_message_bytes_max", 1),
         "grpc.max_connection_age_ms": ("age_s", 0.001),
@@ -37,10 +37,17 @@ def make_http2_server(options: Options = ()) -> Http2Server:
 SERVERS: Mapping[str, MakeServer] = {"aio": make_aio_server, "nghttp2": make_http2_server}
 
 
+def grpcio_credentials(tls: Any) -> grpc.ServerCredentials:
+    """What a server of grpcio needs to present the certificate of a `NodeTls`."""
+    own = tls.credentials
+    return grpc.ssl_server_credentials([(own.key, own.certificate)], own.authority, tls.client_auth)
+
+
 def add_tls_port(server: grpc.aio.Server, address: str, tls: Any) -> int:
     """Listen with the credentials of a `NodeTls`."""
-    credentials = tls.grpc_context if isinstance(server, Http2Server) else tls.server_credentials()
-    return server.add_secure_port(address, credentials)
+    return server.add_secure_port(
+        address, tls.grpc_context if isinstance(server, Http2Server) else grpcio_credentials(tls)
+    )
 
 
 @dataclass

@@ -28,8 +28,8 @@ class Caller(msgspec.Struct):
     session_id: bytes = b""
     """The console session, if the token came from its cookie."""
     is_grpc: bool = False
-    unix_user: Callable[[], int | None] | None = None
-    """See `PeerSocket.unix_user`. None with grpcio's own server, which does not reveal its connections."""
+    unix_user: Callable[[], int | None] = lambda: None
+    """See `PeerSocket.unix_user`."""
 
     permissions: Permissions | None = None
     """Set by `AccessControl.identify`. None if the cluster has no users."""

@@ -4,18 +4,16 @@ The *owner* is the node's Unix user, or root. Both could read the data directory
 """
 
 import os
-import socket
 import sys
-from collections.abc import Container, Sequence
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Literal
 
 from ....api._internal.open_nodes import FIRST_USER_COMMAND
-from ....api._internal.wire.addresses import is_ip, is_wildcard, parse_address
 from ....api.errors import Reason, error_for
 from .caller import Caller
 from .own_machine import ip_of, is_from_this_machine
-from .unix_users import UnknownUnixUser, unix_user_of
+from .unix_users import UnknownUnixUser
 
 ROOT = 0
 
@@ -33,8 +31,6 @@ class Trust:
     level: Literal["owner", "host", "everyone"]
     gateways: Container[str] = ()
     """The IP addresses of the host, if the node runs in a container."""
-    grpc_addresses: Sequence[tuple[str, int]] = ()
-    """Where grpcio's own server listens, which does not tell to which address a client has connected."""
     needs_certificate: bool = False
     """Whether each interface has verified a certificate of its caller, which is then a credential."""
 
@@ -75,27 +71,7 @@ class Trust:
             return "a proxy has forwarded this request"
         if not is_from_this_machine(peer := caller.address()):
             return f"this client is elsewhere, at {ip_of(peer)}"
-        user = caller.unix_user() if caller.unix_user else self._unix_user_at(peer)
+        user = caller.unix_user()
         if user is None:
             raise UnknownUnixUser("the kernel reports no open socket for it, as if its address had been translated")
         return "" if user in (ROOT, os.geteuid()) else f"this client runs as user {user}"
-
-    def _unix_user_at(self, peer: str) -> int | None:
-        """The user of a client of grpcio's server. Raises UnknownUnixUser.
-
-        The server's address must be certain: another user can connect from the same address and port as the owner to
-        a second address of the machine.
-        """
-        host, port = ip_of(peer), int(peer.rpartition(":")[2])
-        servers = [each for each in self.grpc_addresses if (":" in each[0]) == (":" in host)]
-        if len(servers) != 1:
-            raise UnknownUnixUser("that takes --grpc-server nghttp2, or a single IP address in --grpc")
-        return unix_user_of((host, port), servers[0])
-
-
-def specific_addresses(address: str) -> list[tuple[str, int]]:
-    """The IP addresses and the port of a server that has bound `address`. Empty if it listens on all interfaces."""
-    host, port = parse_address(address)
-    if is_ip(host):
-        return [] if is_wildcard(host) else [(host, port)]
-    return sorted({(str(found[4][0]), port) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)})

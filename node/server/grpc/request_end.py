@@ -1,4 +1,4 @@
-"""How long the status of a response waits for the end of its request, in both gRPC servers.
+"""How long the status of a response waits for the end of its request.
 
 A handler starts as soon as it has the message, but some clients end their request in a later frame. If the response
 ends first, Envoy resets the client's stream, and discards the messages that did not fit into the client's window yet.

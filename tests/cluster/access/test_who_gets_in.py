@@ -20,7 +20,7 @@ DOORS = ("grpc", "direct", "rest", "console", "metrics", "grpc users", "direct u
 
 CASES = [
     *product(["serve"], TRUSTED, ["plain", "tls"]),
-    *product(["processes", "local", "aio"], ["default"], ["plain", "tls"]),
+    *product(["processes", "local"], ["default"], ["plain", "tls"]),
     ("serve", "default", "mutual"),
     ("processes", "host", "plain"),
     ("dev", "default", "plain"),
@@ -48,7 +48,7 @@ def test_who_gets_in(way: str, trust: str, tls: str, tmp_path: Path) -> None:
 
     trusted = TRUSTED["everyone" if tls == "mutual" else trust]
     cells = [(stage, client, door) for stage in table for client in table[stage] for door in DOORS]
-    assert len(cells) == 3 * (5 if way in ("dev", "aio") else 16) * len(DOORS)
+    assert len(cells) == 3 * (5 if way == "dev" else 16) * len(DOORS)
     wrong = [
         f"{stage}: {client} at {door}: {outcome}"
         for stage, client, door in cells

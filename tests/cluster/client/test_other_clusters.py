@@ -15,11 +15,9 @@ RECORDS = 30
 
 @pytest.fixture(scope="module")
 def clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
-    """Two clusters of one node, with different records and gRPC servers."""
+    """Two clusters of one node, with different records."""
     folder: Path = tmp_path_factory.mktemp("clusters")
     nodes = [*node_processes(folder / "one", 1), *node_processes(folder / "two", 1)]
-    for node, implementation in zip(nodes, ("aio", "nghttp2"), strict=True):
-        node.environment = {"RINGHOLD_GRPC_SERVER": implementation}
     with running_nodes(nodes):
         for node in nodes:
             with Client([node.grpc]) as client:

@@ -118,12 +118,11 @@ async def test_watches_behind_a_load_balancer_leave_a_frozen_node(hidden):
     assert [change.record.value for change in changes] == [b"new", b"new"]
 
 
-@pytest.mark.parametrize("server", ["nghttp2", "aio"])
 @pytest.mark.parametrize("has_tls", [False, True])
-async def test_a_node_answers_a_probe_and_logs_nothing_of_it(tmp_path, caplog, server, has_tls):
+async def test_a_node_answers_a_probe_and_logs_nothing_of_it(tmp_path, caplog, has_tls):
     """The client then goes to the node's own address, although it was given another one."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "1"])
-    node.environment, tls = {"RINGHOLD_GRPC_SERVER": server}, False
+    tls = False
     if has_tls:
         node.certificates = certificates(tmp_path / "tls", node.name)
         tls = Tls(node.certificates / "ca.crt")

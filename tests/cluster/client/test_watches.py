@@ -19,10 +19,9 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 pytestmark = pytest.mark.long
 
 
-@pytest.mark.parametrize("server", ["nghttp2", pytest.param("aio", marks=pytest.mark.long)])
-def test_a_stream_ends_with_its_right_or_its_node(server: str, tmp_path: Path) -> None:
+def test_a_stream_ends_with_its_right_or_its_node(tmp_path: Path) -> None:
     """Until then it reports changes and progress. Of the watches of a client, only those end that have lost a right."""
-    with running_nodes(node_processes(tmp_path, 1, ["--grpc-server", server])) as (node,):
+    with running_nodes(node_processes(tmp_path, 1)) as (node,):
         with Client(node.grpc) as first:
             root = first.admin.create_user("root", roles=["admin"])
         with Client(node.grpc, token=root) as admin, open_channel(node.grpc) as channel:

@@ -19,7 +19,7 @@ def rest_answer(host: str, command_prefix: Sequence[str] = ()) -> str:
     return subprocess.check_output([*command_prefix, *curl], text=True)
 
 
-def main(folder: str, grpc_server: str, listen_host: str, *hosts: str) -> None:
+def main(folder: str, listen_host: str, *hosts: str) -> None:
     other = Network().add_host("other")
     Path("/proc/sys/net/ipv4/ip_nonlocal_bind").write_text("1")
     ip("address", "add", "10.83.1.9/24", "dev", "to-other")  # local connections to it come from the primary address
@@ -27,7 +27,7 @@ def main(folder: str, grpc_server: str, listen_host: str, *hosts: str) -> None:
         Path("/proc/sys/net/ipv6/ip_nonlocal_bind").write_text("1")
         ip("address", "add", "fd83::1/64", "dev", "to-other", "nodad")
         ip("-n", other.name, "address", "add", "fd83::2/64", "dev", DEVICE, "nodad")
-    arguments = f"""--insecure --bootstrap-expect 1 --partitions 1 --grpc-server {grpc_server}
+    arguments = f"""--insecure --bootstrap-expect 1 --partitions 1
         --advertise-grpc {hosts[0]}:50051 --advertise-http {hosts[0]}:50052"""
     node = NodeProcess("a", f"{listen_host}:50051", f"{listen_host}:50052", Path(folder, "a"), arguments.split())
     with running_nodes([node]):

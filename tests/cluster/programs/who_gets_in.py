@@ -93,12 +93,10 @@ class Site:
 
     def start_node(self) -> None:
         directory = str(self.folder / "data")
-        # Only with a single address does grpcio's server know where a client has called.
-        grpc_host = "127.0.0.1" if self.way == "aio" else "0.0.0.0"
-        command = f"""serve --grpc {grpc_host}:{PORT} --http 0.0.0.0:{PORT + 1} --bootstrap-expect 1 --name node
+        command = f"""serve --grpc 0.0.0.0:{PORT} --http 0.0.0.0:{PORT + 1} --bootstrap-expect 1 --name node
             --advertise-grpc 127.0.0.1:{PORT} --advertise-http 127.0.0.1:{PORT + 1}""".split()
         command += self.tls_flags("node") or ["--insecure"]
-        command += {"aio": ["--grpc-server=aio"], "processes": ["--processes=2"]}.get(self.way, [])
+        command += ["--processes=2"] * (self.way == "processes")
         command += ["--tls-client-auth"] * (self.tls == "mutual")
         command = ["dev", "--nodes", "1"] if self.way == "dev" else command
         settings = ["RINGHOLD_PARTITIONS=1", "RINGHOLD_REPLICATION_FACTOR=1", "RINGHOLD_LOG_LEVEL=warning"]
@@ -120,7 +118,7 @@ class Site:
     def outcomes(self, token: str = "") -> dict[str, dict[str, str]]:
         """For each client and IP version, the outcome at each interface."""
         asked = {}
-        is_loopback_only = self.way in ("dev", "aio")
+        is_loopback_only = self.way == "dev"
         versions = {4: ("127.0.0.1", self.server.address), 6: ("[::1]", f"[{ipv6_of(self.server)}]")}
         for version, (loopback, address) in list(versions.items())[: 1 if is_loopback_only else 2]:
             routes = {name: (name, loopback, self.port, {}) for name in ("owner", "root", "other user")}

@@ -49,16 +49,13 @@ async def connected(node):
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory):
-    """One cluster with the default server on two nodes, and grpcio's on the third."""
     nodes = node_processes(tmp_path_factory.mktemp("nodes"), 3, FEW_PARTITIONS)
-    nodes[2].environment = {"RINGHOLD_GRPC_SERVER": "aio"}
     with running_nodes(nodes):
         yield nodes
 
 
-@pytest.mark.parametrize("number", [0, 2], ids=["default", "aio"])
-async def test_calls_errors_and_watches(nodes, number):
-    async with connected(nodes[number]) as kv, kv.watching() as watch:
+async def test_calls_errors_and_watches(nodes):
+    async with connected(nodes[0]) as kv, kv.watching() as watch:
         for value in (b"", b"v" * MIB):
             await kv.set(kv_pb2.SetRequest(key=b"k", value=value), timeout=TIMEOUT_S)
             assert (await kv.get(kv_pb2.GetRequest(key=b"k"), timeout=TIMEOUT_S)).value == value
@@ -69,7 +66,7 @@ async def test_calls_errors_and_watches(nodes, number):
 
 
 async def test_a_pause_loses_no_call(nodes):
-    """With the default server, it does not end a watch either."""
+    """It does not end a watch either."""
     request = kv_pb2.SetRequest(key=b"paused")
     async with (
         connected(nodes[0]) as idle,

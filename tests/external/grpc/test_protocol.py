@@ -1,4 +1,4 @@
-"""The default gRPC server under two independent test suites: h2spec, and the interop cases of grpc-go."""
+"""The gRPC server under two independent test suites: h2spec, and the interop cases of grpc-go."""
 
 import asyncio
 import re

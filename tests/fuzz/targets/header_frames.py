@@ -1,4 +1,4 @@
-"""The header blocks that the default gRPC server decodes before libnghttp2 reads a connection's input."""
+"""The header blocks that the gRPC server decodes before libnghttp2 reads a connection's input."""
 
 import hpack
 from fuzz.choices import Choices

@@ -1,4 +1,4 @@
-"""The bytes that a client sends to the default gRPC server, with its own pace of reading."""
+"""The bytes that a client sends to the gRPC server, with its own pace of reading."""
 
 import asyncio
 import gzip

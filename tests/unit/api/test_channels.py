@@ -18,7 +18,6 @@ from ringhold.api._internal.wire.channels import Options, keepalive, open_async_
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits
-from ringhold.node.config import GrpcImplementation
 from ringhold.node.peers import grpc_snapshots, network_transport, raft_websocket
 from ringhold.node.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
 from ringhold.node.process.servers import make_grpc_server
@@ -187,13 +186,12 @@ async def test_all_channels_and_servers_detect_dead_connections_within_seconds()
         async with cut_off(grpc.aio.server(), options) as ends:
             await poll_until(ends.caller_has_noticed, timeout_s=20)
 
-    async def server_notices(implementation: GrpcImplementation) -> None:
-        async with cut_off(make_grpc_server(Limits(), implementation), ()) as ends, asyncio.timeout(20):
+    async def server_notices() -> None:
+        async with cut_off(make_grpc_server(Limits()), ()) as ends, asyncio.timeout(20):
             await ends.server_ended.wait()
 
     async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(server_notices("aio"))
-        tasks.create_task(server_notices("nghttp2"))
+        tasks.create_task(server_notices())
         for options in (
             channel_options(ClientConfig()),
             network_transport.CHANNEL_OPTIONS,
@@ -202,12 +200,11 @@ async def test_all_channels_and_servers_detect_dead_connections_within_seconds()
             tasks.create_task(caller_notices(options))
 
 
-@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
-async def test_the_server_answers_any_number_of_pings(implementation: GrpcImplementation) -> None:
+async def test_the_server_answers_any_number_of_pings() -> None:
     """gRPC's own clients send many while they measure a connection that the server has no data for."""
     preface, settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))
     ping, acknowledged = (bytes((0, 0, 8, 6, flags, 0, 0, 0, 0)) + b"measured" for flags in (0, 1))
-    server = make_grpc_server(Limits(), implementation)
+    server = make_grpc_server(Limits())
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
     reader, writer = await asyncio.open_connection("127.0.0.1", port)

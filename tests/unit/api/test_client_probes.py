@@ -14,6 +14,7 @@ import grpc
 import pytest
 from support.connect_proxy import connect_proxy
 from support.fake_server import fake_cluster
+from support.grpc_servers import grpcio_credentials
 from support.node_certificates import certificates, tls_of
 from support.nodes import wait_until
 from support.silent_ports import dropping_address, frozen_address
@@ -148,7 +149,7 @@ def folder(tmp_path_factory):
 def tls_port(folder):
     """The port of a gRPC server that requires a client certificate."""
     server = grpc.server(ThreadPoolExecutor(1), options=[("grpc.so_reuseport", 0)])
-    port = server.add_secure_port("127.0.0.1:0", tls_of(folder, "a").server_credentials())
+    port = server.add_secure_port("127.0.0.1:0", grpcio_credentials(tls_of(folder, "a")))
     server.start()
     yield port
     server.stop(None)

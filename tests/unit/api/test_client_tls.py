@@ -6,6 +6,7 @@ from pathlib import Path
 
 import grpc
 import pytest
+from support.grpc_servers import grpcio_credentials
 from support.node_certificates import certificates, tls_of
 from support.relay import relay_to
 
@@ -24,7 +25,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def ports(folder: Path) -> Iterator[tuple[int, int]]:
     """The ports of a server with TLS, which asks for certificates, and without."""
     server = grpc.server(ThreadPoolExecutor(1), options=[("grpc.so_reuseport", 0)])
-    with_tls = server.add_secure_port("127.0.0.1:0", tls_of(folder, "n-1").server_credentials())
+    with_tls = server.add_secure_port("127.0.0.1:0", grpcio_credentials(tls_of(folder, "n-1")))
     without_tls = server.add_insecure_port("127.0.0.1:0")
     server.start()
     yield with_tls, without_tls

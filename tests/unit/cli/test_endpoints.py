@@ -17,6 +17,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
+from support.grpc_servers import grpcio_credentials
 from support.node_certificates import certificates, shorten_authority, tls_of
 
 from ringhold import AsyncClient, Tls
@@ -103,7 +104,7 @@ def test_tls_settings_that_do_not_fit(tmp_path: Path) -> None:
     server = grpc.server(ThreadPoolExecutor(1), options=[("grpc.so_reuseport", 0)])
     tls_of_node = tls_of(folder, "n-1")
     with_tls, other_host = [
-        f"{host}:{server.add_secure_port(f'{host}:0', tls_of_node.server_credentials())}" for host in HOSTS
+        f"{host}:{server.add_secure_port(f'{host}:0', grpcio_credentials(tls_of_node))}" for host in HOSTS
     ]
     without_tls = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     server.start()

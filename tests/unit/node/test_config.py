@@ -95,7 +95,6 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "disk_reserve_bytes": "5",
         "drain_timeout_s": "3",
         "engine": "rocksdb",
-        "grpc_server": "nghttp2",
         "kubernetes_api": "https://10.0.0.1:443",
         "log_format": "json",
         "log_level": "debug",

@@ -112,7 +112,6 @@ async def test_malformed_and_large_messages_are_rejected(front: Front) -> None:
         assert served.failures == []
 
 
-@pytest.mark.parametrize("front", ["aio", *FRONTS])
 async def test_requests_for_another_cluster_are_refused(front: Front) -> None:
     """P10: the handler does not run. A caller that names no cluster is served."""
     async with call_server(echo, implementation=front) as served:

@@ -11,7 +11,6 @@ from support.call_server import call_server
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.config import GrpcImplementation
 from ringhold.node.process import servers
 from ringhold.node.server import http_connections
 from ringhold.node.server.http import live
@@ -50,16 +49,13 @@ async def test_http_connections_without_a_request(monkeypatch: pytest.MonkeyPatc
             assert await reader.readuntil(b"live\n")
 
 
-@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 @pytest.mark.parametrize("beginning", [b"", b"PRI * HTTP/2.0"])
-async def test_grpc_connections_without_a_handshake(
-    monkeypatch: pytest.MonkeyPatch, implementation: GrpcImplementation, beginning: bytes
-) -> None:
+async def test_grpc_connections_without_a_handshake(monkeypatch: pytest.MonkeyPatch, beginning: bytes) -> None:
     """They are closed."""
     monkeypatch.setattr(servers, "HANDSHAKE_S_MAX", 0.2)
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse()
 
-    async with call_server(answer, Limits(), implementation=implementation) as served:
+    async with call_server(answer, Limits()) as served:
         await wait_until_closed(served.address, beginning)

@@ -78,12 +78,11 @@ async def test_status_is_served_while_writes_are_refused(front: Front, monkeypat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("front", ["nghttp2", "aio"])
-async def test_grpc_refuses_before_it_receives(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_grpc_refuses_before_it_receives(monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a call is counted, and freed without the garbage collector. A tiny write may wait behind another."""
     served: list[bytes] = []
     large, method = bytes(2 * TINY_BYTES_MAX), f"{KV}/Set"
-    async with node_behind(front, Limits(streams_per_connection_max=8), served) as (calls, channel):
+    async with node_behind("nghttp2", Limits(streams_per_connection_max=8), served) as (calls, channel):
         lane = calls.admission.lanes["writes"]
         stop_lane(lane, monkeypatch)
         monkeypatch.setattr(admission, "PATIENT_TIMEOUT_S", TIMEOUT_S + 1)  # or the calls would wait as a burst
@@ -133,10 +132,9 @@ async def test_rest_waits_and_is_refused_like_grpc(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("front", ["nghttp2", pytest.param("aio", marks=pytest.mark.exhaustive)])
-async def test_a_burst_on_one_channel_waits(front: Front) -> None:
+async def test_a_burst_on_one_channel_waits() -> None:
     """The client queues the calls beyond the limit of a connection, and none of them is refused."""
     served: list[bytes] = []
-    async with node_behind(front, Limits(), served) as (_, channel):
+    async with node_behind("nghttp2", Limits(), served) as (_, channel):
         await asyncio.gather(*(start_call(channel, f"{KV}/Set", b"%d" % number) for number in range(5_000)))
         assert len(served) == 5_000

@@ -28,8 +28,6 @@ PATCH_FIRST = queries_pb2.PatchFirstRequest(
     criteria={"prefix": b"k", "filter": "{}", "allow_scan": True}, edits={"merge": b'{"n":2}'}
 )
 
-both_servers = pytest.mark.parametrize("front", ["nghttp2", "aio"])
-
 
 @asynccontextmanager
 async def gateway_calls(*nodes):
@@ -172,9 +170,8 @@ async def test_a_node_that_is_cut_off_invites_a_retry_only_with_an_id(headers, o
             assert code_of(raised.value) == code
 
 
-@both_servers
 @pytest.mark.parametrize("value", [b"", bytes(100_000)], ids=["one frame", "several frames"])
-async def test_each_call_of_a_connection_has_its_own_id(front, value):
+async def test_each_call_of_a_connection_has_its_own_id(value):
     received = []
 
     async def store(_request, _deadline, request_id=b""):
@@ -183,7 +180,7 @@ async def test_each_call_of_a_connection_has_its_own_id(front, value):
             raise in_doubt("lost", b"", 1, b"k", cause=error_for(Reason.NO_PEERS, "", {"cut_off": "true"}))
         return simple.SetResponse()
 
-    async with serving(dispatcher_of({METHODS[f"{SIMPLE}/Set"]: store}), Limits(), front) as (channel, _):
+    async with serving(dispatcher_of({METHODS[f"{SIMPLE}/Set"]: store}), Limits(), "nghttp2") as (channel, _):
         method, request = channel.unary_unary(f"/{SIMPLE}/Set"), simple.SetRequest(value=value).SerializeToString()
         calls = (["0a"], ["0b"], [], ["dd"], ["0a", "0b"], ["0b"], ["0a" * 200])
         codes = [await method(request, metadata=[(HEADER, text) for text in texts]).code() for texts in calls]
@@ -197,7 +194,7 @@ async def test_a_stop_invites_no_retry_of_a_running_write_without_an_id():
         await asyncio.Event().wait()
 
     dispatcher = dispatcher_of({METHODS[f"{KV}/{name}"]: hang for name in ("Get", "Set")})
-    server = make_grpc_server(Limits(), "nghttp2")
+    server = make_grpc_server(Limits())
     server.add_generic_rpc_handlers(client_services(dispatcher))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -230,19 +227,17 @@ def test_the_pause_after_a_refusal_grows_and_varies(retry_after_ms, attempts, le
     assert pushback_ms(error, attempts, least_ms / 1000) == -1
 
 
-@both_servers
-async def test_a_refusal_tells_the_retry_policy_how_long_to_pause(front):
+async def test_a_refusal_tells_the_retry_policy_how_long_to_pause():
     async def refuse(*_):
         raise error_for(Reason.RATE_LIMITED, "too fast", {"retry_after_ms": "300"})
 
-    async with serving(dispatcher_of({METHODS[f"{KV}/Get"]: refuse}), Limits(), front) as (channel, _):
+    async with serving(dispatcher_of({METHODS[f"{KV}/Get"]: refuse}), Limits(), "nghttp2") as (channel, _):
         with pytest.raises(grpc.aio.AioRpcError) as raised:
             await channel.unary_unary(f"/{KV}/Get")(b"", timeout=60)
     assert from_rpc_error(raised.value).reason == Reason.RATE_LIMITED
     assert 300 <= int(raised.value.trailing_metadata()[PUSHBACK_KEY]) <= 450
 
 
-@both_servers
 @pytest.mark.parametrize(
     ("method", "reason", "headers", "is_in_doubt"),
     [
@@ -257,9 +252,7 @@ async def test_a_refusal_tells_the_retry_policy_how_long_to_pause(front):
         ("Get", Reason.NO_PEERS, [(HEADER, "0a"), REPEATED], False),
     ],
 )
-async def test_the_error_of_a_repeated_write_does_not_deny_an_earlier_attempt(
-    front, method, reason, headers, is_in_doubt
-):
+async def test_the_error_of_a_repeated_write_does_not_deny_an_earlier_attempt(method, reason, headers, is_in_doubt):
     """Its code, reason and details stay. Reads, first attempts and outcomes stored under the ID are left alone."""
     refusal = error_for(reason, "refused; nothing was applied", {"retry_after_ms": "5"})
 
@@ -273,7 +266,7 @@ async def test_the_error_of_a_repeated_write_does_not_deny_an_earlier_attempt(
     dispatcher = dispatcher_of({METHODS[f"{KV}/{method}"]: refuse}, check_ready=check_ready)
     options = [("grpc.enable_retries", 0)]  # otherwise gRPC removes the header of a repetition
     async with (
-        serving(dispatcher, Limits(), front) as (_, address),
+        serving(dispatcher, Limits(), "nghttp2") as (_, address),
         grpc.aio.insecure_channel(address, options) as channel,
     ):
         with pytest.raises(grpc.aio.AioRpcError) as raised:

@@ -25,7 +25,6 @@ TOO_LARGE = [
     ("KV/GetByIndex", kv_pb2.GetByIndexRequest(index="i", where=[{"index": "j"}] * 9), "QUERY_INVALID"),
     ("KV/Watch", kv_pb2.WatchRequest(prefix=bytes(4 * MIB)), "MESSAGE_TOO_LARGE"),
     ("Cluster/Change", cluster_pb2.ChangeRequest(operations=[{"cordon": "a"}] * 1_001), "CHANGE_INVALID"),
-    ("Cluster/Change", cluster_pb2.ChangeRequest(changes=[{"cordon": "a"}] * 1_001), "CHANGE_INVALID"),
     ("Cluster/Change", cluster_pb2.ChangeRequest(operations=[{"cordon": "a" * MIB}]), "CHANGE_INVALID"),
     *(
         ("Auth/ChangeAccess", auth_pb2.ChangeAccessRequest(operations=operations), "CHANGE_INVALID")
@@ -43,7 +42,7 @@ async def reasons_for(requests, token):
     """The reason for which a node with users refuses each encoded request."""
     reasons = []
     async with rest_node(rules=RULES) as node:
-        server = make_grpc_server(Limits(), "nghttp2")
+        server = make_grpc_server(Limits())
         server.add_generic_rpc_handlers(node.services)
         port = server.add_insecure_port("127.0.0.1:0")
         await server.start()

@@ -17,8 +17,6 @@ from ringhold.node.server.methods import KV, METHODS
 
 OWN_CLIENT = [(CLIENT_RELEASE_KEY, "0.6.0")]
 
-pytestmark = pytest.mark.parametrize("front", ["nghttp2", "aio"])
-
 
 class Node:
     def __init__(self, refusal):
@@ -42,17 +40,17 @@ class Node:
 
 
 @asynccontextmanager
-async def node_behind(front, refusal, limits=None):
+async def node_behind(refusal, limits=None):
     node, limits = Node(refusal), limits or Limits()
     handlers = {METHODS[f"{KV}/Get"]: node.get}
     node.calls = dispatcher_of(handlers, check_ready=node.check_ready, lifecycle=node, limits=limits)
-    async with serving(node.calls, limits, front) as (node.channel, _):
+    async with serving(node.calls, limits, "nghttp2") as (node.channel, _):
         yield node
 
 
-async def test_a_call_waits_for_the_start(front):
+async def test_a_call_waits_for_the_start():
     """Only as many wait as may be in flight."""
-    async with node_behind(front, "NOT_READY", Limits(requests_in_flight_max=2)) as node:
+    async with node_behind("NOT_READY", Limits(requests_in_flight_max=2)) as node:
         assert await node.outcome(OWN_CLIENT) == "NOT_READY"
         waiting = asyncio.gather(node.outcome(), node.outcome())
 
@@ -67,15 +65,15 @@ async def test_a_call_waits_for_the_start(front):
 
 
 @pytest.mark.parametrize(("constant", "value"), [("START_WAIT_S_MAX", 0.01), ("START_WAIT_RATIO", 0.0002)])
-async def test_the_wait_ends_with_the_reason(front, monkeypatch, constant, value):
+async def test_the_wait_ends_with_the_reason(monkeypatch, constant, value):
     monkeypatch.setattr(dispatcher, "START_WAIT_S_MAX", 600)
     monkeypatch.setattr(dispatcher, constant, value)
-    async with node_behind(front, "NOT_READY") as node:
+    async with node_behind("NOT_READY") as node:
         assert await node.outcome() == "NOT_READY"
 
 
-async def test_a_stopping_node_answers_while_it_can(front):
-    async with node_behind(front, "DRAINING") as node:
+async def test_a_stopping_node_answers_while_it_can():
+    async with node_behind("DRAINING") as node:
         node.startup_ended.set()
         node.is_finishing_requests = True
         assert [await node.outcome(), await node.outcome(OWN_CLIENT)] == ["OK", "DRAINING"]

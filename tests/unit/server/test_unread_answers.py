@@ -13,7 +13,6 @@ from support.virtual_time import eventually
 from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.config import GrpcImplementation
 from ringhold.node.server import watch_call
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.watch.selections import WatchSelection
@@ -46,11 +45,10 @@ async def wait_for_requests(served: CallServer, in_flight: int, overloaded: int)
     await poll_until(have_arrived)
 
 
-@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
-async def test_unread_answers_are_limited(implementation: GrpcImplementation) -> None:
+async def test_unread_answers_are_limited() -> None:
     """They count as in flight. More requests are refused without being processed. Other clients are served."""
     large = LargeAnswers()
-    async with call_server(large.answer, LIMITS, implementation=implementation) as served:
+    async with call_server(large.answer, LIMITS) as served:
         with UnreadingClient(served.address, window_bytes=0, source="127.0.0.2") as client:
             client.ask(f"/{SERVICE}/Get", REQUEST, ANSWERS_KEPT)
             await wait_for_requests(served, in_flight=ANSWERS_KEPT, overloaded=0)
@@ -61,24 +59,6 @@ async def test_unread_answers_are_limited(implementation: GrpcImplementation) ->
                 await served.call(REQUEST)
         await wait_for_requests(served, in_flight=0, overloaded=20)
         assert served.calls.counters.unread_answers.bytes == 0
-
-
-async def test_many_small_answers_are_limited_in_aio() -> None:
-    """The default server counts them by itself; see http2/test_limits.py."""
-
-    async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
-        return kv_pb2.GetResponse(value=b"small")
-
-    async with call_server(answer, Limits(unread_answer_bytes_max=640 * KIB), implementation="aio") as served:
-        with UnreadingClient(served.address, window_bytes=0) as client:
-            client.ask(f"/{SERVICE}/Get", REQUEST, 200)
-
-            async def all_have_arrived() -> bool:
-                return sum(served.calls.counters.finished.values()) == 200
-
-            await poll_until(all_have_arrived)
-            assert served.calls.counters.in_flight == 20  # of 16 KiB each: half of the limit
-            assert refused(served) > 50
 
 
 async def test_answers_that_are_ready_at_once_are_limited() -> None:
@@ -139,10 +119,7 @@ class EndlessWatch:
         return kv_pb2.WatchResponse(token=bytes(self._response_bytes))
 
 
-@pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
-async def test_a_watch_that_is_not_read_is_ended(
-    implementation: GrpcImplementation, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_watch_that_is_not_read_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing more is fetched for it, and its messages count until they are gone."""
     monkeypatch.setattr(watch_call, "WATCH_UNREAD_S_MAX", 0.1)
     stream = EndlessWatch()
@@ -153,7 +130,7 @@ async def test_a_watch_that_is_not_read_is_ended(
     async def is_freed() -> bool:
         return served.calls.counters.in_flight == served.calls.counters.unread_answers.bytes == 0
 
-    async with call_server(LargeAnswers().answer, implementation=implementation, watches=stream) as served:
+    async with call_server(LargeAnswers().answer, watches=stream) as served:
         with UnreadingClient(served.address, window_bytes=0) as client:
             client.ask(f"/{SERVICE}/Watch", b"", 1)
             await poll_until(is_ended)

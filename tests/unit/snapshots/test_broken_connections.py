@@ -3,8 +3,6 @@
 from contextlib import aclosing
 
 import pytest
-from support import network_peers
-from support.grpc_servers import SERVERS
 from support.memory_engine import MemoryEngine
 from support.network_peers import peers
 from support.polling import poll_until
@@ -65,12 +63,10 @@ class OneCopy:
         return not self.is_sending
 
 
-@pytest.mark.ci_variants("aio-small", "nghttp2-mixed")
+@pytest.mark.ci_variants("mixed")
 @pytest.mark.parametrize("sizes", ROW_SIZES)
-@pytest.mark.parametrize("server", SERVERS)
-async def test_a_copy_goes_on_after_its_connection_has_broken_with_full_windows(server, sizes, monkeypatch):
+async def test_a_copy_goes_on_after_its_connection_has_broken_with_full_windows(sizes):
     """The target gets nothing of what was in transit, twice."""
-    monkeypatch.setattr(network_peers, "make_http2_server", SERVERS[server])
     rows = {keyspace.row_key(1, b"%06d" % at): add_checksum(bytes(size)) for at, size in enumerate(ROW_SIZES[sizes])}
     source, installation, received = OneCopy(rows), Installation(1, "b", 0), {}
     async with peers("a", "b") as (a, b), relay_to(int(b.address.grpc.rpartition(":")[2])) as relay:

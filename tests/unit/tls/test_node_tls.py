@@ -11,7 +11,7 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
-from support.grpc_servers import SERVERS, MakeServer, add_tls_port
+from support.grpc_servers import add_tls_port, make_http2_server
 from support.network_peers import wait_for
 from support.node_certificates import certificates, shorten_authority, tls_of
 
@@ -48,12 +48,11 @@ async def served_certificate(port: int) -> bytes:
     return certificate.encode()
 
 
-@pytest.mark.parametrize("make_server", SERVERS.values(), ids=SERVERS)
-async def test_both_servers_use_a_changed_certificate(make_server: MakeServer, tmp_path: Path) -> None:
+async def test_both_servers_use_a_changed_certificate(tmp_path: Path) -> None:
     """New connections to the gRPC and the HTTP server get the new certificate."""
     folder = certificates(tmp_path / "certs", "n-1")
     tls = tls_of(folder, "n-1", client_auth=False)
-    server = make_server((("grpc.so_reuseport", 0),))
+    server = make_http2_server()
     grpc_port = add_tls_port(server, "127.0.0.1:0", tls)
     await server.start()
     http = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=tls.server_context)
@@ -131,12 +130,11 @@ async def test_a_warning_before_the_certificate_expires(
     assert events == warned
 
 
-@pytest.mark.parametrize("make_server", SERVERS.values(), ids=SERVERS)
-async def test_grpc_needs_the_certificate_of_a_known_authority(make_server: MakeServer, tmp_path: Path) -> None:
+async def test_grpc_needs_the_certificate_of_a_known_authority(tmp_path: Path) -> None:
     """A changed CA file counts for the certificates of clients, too."""
     folder, other = certificates(tmp_path / "a", "n-1", users=("eve",)), certificates(tmp_path / "b", users=("bob",))
     tls = tls_of(folder, "n-1")
-    server = make_server(())
+    server = make_http2_server()
     port = add_tls_port(server, "127.0.0.1:0", tls)
     await server.start()
 

@@ -6,7 +6,7 @@ from typing import Any
 import grpc
 import pytest
 from support.call_server import dispatcher_of
-from support.grpc_servers import SERVERS, Context, MakeServer, add_service, add_tls_port
+from support.grpc_servers import Context, add_service, add_tls_port, make_http2_server
 from support.node_certificates import certificates, tls_of
 
 from ringhold.api.errors import AccessDenied
@@ -18,9 +18,8 @@ from ringhold.ring.access import AccessRules, User
 RULES = AccessRules().changed([User("alice", ("admin",)), User("n-1")])
 
 
-@pytest.mark.parametrize("make_server", SERVERS.values(), ids=SERVERS)
-async def test_the_user_of_a_call(make_server: MakeServer, tmp_path: Path) -> None:
-    """On both servers a call has the user of its certificate, but only in the user's own cluster."""
+async def test_the_user_of_a_call(tmp_path: Path) -> None:
+    """A call has the user of its certificate, but only in the user's own cluster."""
     folder = certificates(tmp_path / "certs", "n-1", users=("alice",))
 
     async def who(cluster: bytes, context: Context) -> bytes:
@@ -31,7 +30,7 @@ async def test_the_user_of_a_call(make_server: MakeServer, tmp_path: Path) -> No
             return b"None"
         return caller.name.encode()
 
-    server = make_server(())
+    server = make_http2_server()
     add_service(server, unary={"Who": who})
     port = add_tls_port(server, "127.0.0.1:0", tls_of(folder, "n-1"))
     await server.start()

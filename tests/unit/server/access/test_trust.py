@@ -13,7 +13,7 @@ from support.nodes import wait_until
 from ringhold.api._internal.wire.status import shortened_text
 from ringhold.api.errors import Unavailable
 from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
-from ringhold.node.server.access.trust import Trust, specific_addresses
+from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.access.unix_users import UnknownUnixUser, unix_user_of
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells the user of a connection")
@@ -116,12 +116,3 @@ def test_a_connection_has_a_user_until_its_client_closes(listen_host: str, host:
 def test_a_listener_at_the_address_of_a_client_is_not_that_client() -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         assert unix_user_of(listener.getsockname(), ("127.0.0.1", 1)) is None
-
-
-def test_a_client_of_grpcio_s_server_is_identified_only_if_the_address_that_it_has_called_is_certain() -> None:
-    with connection("127.0.0.1", "127.0.0.1") as (client, accepted):
-        caller, port = plain_caller(address=f"ipv4:127.0.0.1:{client.getsockname()[1]}"), accepted.getsockname()[1]
-        for host in ("127.0.0.1", "localhost"):
-            Trust(level="owner", grpc_addresses=specific_addresses(f"{host}:{port}")).check_served(caller)
-        with pytest.raises(Unavailable, match="--grpc-server nghttp2"):
-            Trust(level="owner", grpc_addresses=specific_addresses(f"0.0.0.0:{port}")).check_served(caller)

@@ -1,4 +1,4 @@
-"""The default gRPC server answers as `--grpc-server aio` does, except where docs/reference/grpc.md says otherwise."""
+"""The node's gRPC server answers as grpcio's does, except where docs/reference/grpc.md says otherwise."""
 
 import asyncio
 import gzip
@@ -30,6 +30,7 @@ pytestmark = pytest.mark.timeout(900)  # grpcio delays its refusals by up to a s
 
 CALLS_PER_SEED = 20
 LIMITS = Limits(metadata_bytes_max=16 * KIB)
+ORACLE_OPTIONS = (("grpc.so_reuseport", 0), ("grpc.max_metadata_size", LIMITS.metadata_bytes_max))
 RULES = AccessRules((User("root", ("admin",)),), (), (Token(sha256(b"secret").digest(), "root"),))
 
 GET, HEALTH = f"/{KV}/Get".encode(), b"/grpc.health.v1.Health/Check"
@@ -91,11 +92,10 @@ async def count(requests, _context):
 
 @asynccontextmanager
 async def both_servers(tls=None):
-    """Yields the ports of grpcio's server and of the default one."""
+    """Yields the ports of grpcio's server and of the node's."""
     async with AsyncExitStack() as stack:
         ports = []
-        for implementation in ("aio", "nghttp2"):
-            server = make_grpc_server(LIMITS, implementation)
+        for server in (grpc.aio.server(options=ORACLE_OPTIONS), make_grpc_server(LIMITS)):
             dispatcher = dispatcher_of({METHODS[f"{KV}/Get"]: get}, rules=lambda: RULES)
             server.add_generic_rpc_handlers(client_services(dispatcher))
             unary = {"Describe": describe, "Fail": fail}
@@ -231,7 +231,7 @@ DIFFERENCES = {
     "truncated message": (call_with(body=prefix(5) + b"x", path=COUNT), "status 0", "status 13"),
     "unknown flag": (call_with(body=b"\2\0\0\0\1x", path=COUNT), "status 0", "status 13"),
 }
-"""A call, and its outcome at grpcio's server and at the default one."""
+"""A call, and its outcome at grpcio's server and at the node's."""
 
 
 @pytest.mark.long

@@ -24,7 +24,6 @@ ECHO, PAGES, FAILING_PAGES, WATCH = (f"/{SERVICE}/{name}" for name in ("Echo", "
 VALUE = bytes(20 * KIB)
 RESPONSE = kv_pb2.GetResponse(value=VALUE).SerializeToString()
 OK, NOT_FOUND, RESOURCE_EXHAUSTED, UNIMPLEMENTED, UNAVAILABLE = 0, 5, 8, 12, 14
-BOTH_SERVERS = pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
 
 pytestmark = pytest.mark.timeout(60)
 
@@ -70,9 +69,9 @@ async def failing_watch(_requests, context):
 
 
 @asynccontextmanager
-async def connected(implementation="nghttp2", watch=failing_watch):
+async def connected(watch=failing_watch):
     """Yields a client and its server."""
-    server = make_grpc_server(Limits(), implementation)
+    server = make_grpc_server(Limits())
     server.add_generic_rpc_handlers(client_services(dispatcher_of({METHODS[GET[1:]]: get})))
     streams = {"Pages": pages, "FailingPages": failing_pages}
     add_service(server, unary={"Echo": respond}, unary_stream=streams, stream={"Watch": watch})
@@ -141,46 +140,29 @@ async def test_trailers_also_end_a_request():
 
 
 @pytest.mark.parametrize("path", [GET, PAGES])
-async def test_grpcio_also_waits_for_the_end_of_the_request(path):
-    """A later call overtakes the one that has not ended."""
-    async with connected("aio") as (client, _):
-        client.call(1, path)
-        client.data(1, MESSAGE)
-        for stream in (3, 5):
-            client.call(stream, GET)
-            client.data(stream, message_for(b"absent"), is_last=True)
-            assert (await client.status())[:2] == (stream, NOT_FOUND)
-        client.send(DATA, flags=END_STREAM, stream=1)
-        assert (await client.status())[:2] == (1, OK)
-
-
-@BOTH_SERVERS
-@pytest.mark.parametrize("path", [GET, PAGES])
-async def test_a_request_that_never_ends_gets_its_status(implementation, path, monkeypatch):
+async def test_a_request_that_never_ends_gets_its_status(path, monkeypatch):
     monkeypatch.setattr(request_end, "REQUEST_END_WAIT_S", 0.02)
-    async with connected(implementation) as (client, _):
+    async with connected() as (client, _):
         client.call(1, path)
         client.data(1, MESSAGE)
         assert (await client.status())[1] == OK
 
 
 @pytest.mark.long
-@BOTH_SERVERS
-async def test_the_wait_ends_before_the_deadline(implementation):
-    async with connected(implementation) as (client, _):
+async def test_the_wait_ends_before_the_deadline():
+    async with connected() as (client, _):
         client.call(1, GET, [("grpc-timeout", "3S")])
         client.data(1, MESSAGE)
         assert (await client.status())[1] == OK
 
 
-@BOTH_SERVERS
 @pytest.mark.parametrize(
     ("path", "data", "code"),
     [(GET, message_for(b"absent"), NOT_FOUND), ("/absent/Method", b"", UNIMPLEMENTED)],
     ids=["error", "unknown method"],
 )
-async def test_a_status_without_a_message_does_not_wait(implementation, path, data, code):
-    async with connected(implementation) as (client, _):
+async def test_a_status_without_a_message_does_not_wait(path, data, code):
+    async with connected() as (client, _):
         client.call(1, path)
         client.data(1, data)
         assert (await client.status())[1] == code

@@ -9,7 +9,7 @@ import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
-from support.grpc_servers import SERVERS
+from support.grpc_servers import make_http2_server
 
 from ringhold.node.server.grpc.standard_services import HealthService, add_standard_services
 from ringhold.node.server.methods import SERVICES
@@ -19,9 +19,9 @@ V1_FILE = "grpc/reflection/v1/reflection.proto"
 NOT_FOUND = 5
 
 
-@pytest.fixture(params=SERVERS)
-async def served(request: pytest.FixtureRequest) -> AsyncIterator[tuple[HealthService, grpc.aio.Channel]]:
-    server = SERVERS[request.param](())
+@pytest.fixture
+async def served() -> AsyncIterator[tuple[HealthService, grpc.aio.Channel]]:
+    server = make_http2_server()
     health = await add_standard_services(server)
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()

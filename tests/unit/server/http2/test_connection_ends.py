@@ -1,4 +1,4 @@
-"""When the default gRPC server ends a connection: for a renewal, for silence, and at its stop."""
+"""When the gRPC server ends a connection: for a renewal, for silence, and at its stop."""
 
 import asyncio
 import socket

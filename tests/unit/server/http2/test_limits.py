@@ -1,4 +1,4 @@
-"""The limits of the default gRPC server. Each is tested with the nearest client that it must let through (P12)."""
+"""The limits of the gRPC server. Each is tested with the nearest client that it must let through (P12)."""
 
 import asyncio
 import gzip

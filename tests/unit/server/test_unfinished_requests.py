@@ -1,4 +1,4 @@
-"""Requests that never end are refused or limited: in both gRPC servers, and on the HTTP port (P12)."""
+"""Requests that never end are refused or limited: on the gRPC port and on the HTTP port (P12)."""
 
 import asyncio
 import gc
@@ -18,16 +18,11 @@ from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.peers.peer_methods import PeerMethod, peer_service
 from ringhold.node.process.servers import make_grpc_server
-from ringhold.node.server.grpc import reception
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http_connections import serving_http
 from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), Token(sha256(b"t").digest(), "root")])
-TOKEN = [("authorization", "Bearer t")]
-SERVERS = pytest.mark.parametrize("implementation", ["aio", "nghttp2"])
-SLOW_MAX = 3
-"""Of one caller, with the smallest room."""
 
 
 async def echo(stream):
@@ -36,9 +31,9 @@ async def echo(stream):
 
 
 @asynccontextmanager
-async def channel_to_node(implementation):
+async def channel_to_node():
     async with rest_node(rules=RULES) as node:
-        server = make_grpc_server(Limits(), implementation, MemoryBudget(128 * MIB))
+        server = make_grpc_server(Limits(), MemoryBudget(128 * MIB))
         server.add_generic_rpc_handlers((*node.services, peer_service({PeerMethod.EXCHANGE: echo})))
         await add_standard_services(server)
         port = server.add_insecure_port("127.0.0.1:0")
@@ -54,49 +49,17 @@ async def reason_of(call):
     return from_rpc_error(refusal.value).reason
 
 
-@SERVERS
 @pytest.mark.parametrize("method", ["KV/Set", "KV/Watch", "Cluster/Scrub"])
-async def test_a_stranger_is_refused_before_the_request(implementation, method):
+async def test_a_stranger_is_refused_before_the_request(method):
     """The client has sent only the headers of the call."""
-    async with channel_to_node(implementation) as channel:
+    async with channel_to_node() as channel:
         assert await reason_of(channel.stream_stream(f"/ringhold.v1.{method}")()) == "UNAUTHENTICATED"
 
 
-@pytest.mark.parametrize(
-    ("path", "metadata"),
-    [
-        ("/ringhold.v1.KV/Set", TOKEN),
-        ("/grpc.health.v1.Health/Check", ()),
-        ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", ()),
-        ("/ringhold.internal.v1.Peer/Exchange", ()),
-    ],
-)
-async def test_few_requests_may_be_unfinished_in_aio(monkeypatch, path, metadata):
-    """The others are refused. Those that were kept are still served."""
-    monkeypatch.setattr(reception, "CLIENT_YOUNG_S", 0.01)
-    monkeypatch.setattr(reception, "STRANGER_YOUNG_S", 0.01)
-    async with channel_to_node("aio") as channel:
-        calls = [channel.stream_stream(path)(metadata=metadata) for _ in range(12)]
-        codes = {asyncio.ensure_future(call.code()) for call in calls}
-        while len(codes) > SLOW_MAX:
-            _, codes = await asyncio.wait(codes, return_when=asyncio.FIRST_COMPLETED)
-        kept = [call for call in calls if not call.done()]
-        assert [await reason_of(call) for call in calls if call not in kept] == ["OVERLOADED"] * (12 - SLOW_MAX)
-        for call in kept:
-            await call.write(b"")
-            if metadata:
-                assert await reason_of(call) == "KEY_EMPTY"
-            else:
-                assert isinstance(await call.read(), bytes)
-                call.cancel()
-        await asyncio.gather(*codes)
-
-
 @pytest.mark.long
-@SERVERS
-async def test_streams_of_nodes_have_no_limit_after_their_hello(implementation):
+async def test_streams_of_nodes_have_no_limit_after_their_hello():
     """More of them stay open than strangers have places."""
-    async with channel_to_node(implementation) as channel:
+    async with channel_to_node() as channel:
         calls = []
         for _ in range(12):
             calls.append(channel.stream_stream("/ringhold.internal.v1.Peer/Exchange")())
@@ -106,33 +69,6 @@ async def test_streams_of_nodes_have_no_limit_after_their_hello(implementation):
             await call.write(bytes(MIB))
             assert await call.read() == bytes(MIB)
             call.cancel()
-
-
-async def end_of(call):
-    try:
-        while await call.read() is not grpc.aio.EOF:
-            pass
-    except grpc.aio.AioRpcError as error:
-        return from_rpc_error(error).reason
-    return "OK"
-
-
-@pytest.mark.long
-async def test_streams_of_watches_end_when_memory_is_short_in_aio(monkeypatch):
-    """Any of them may hold an unfinished request. A few are spared, and go on."""
-    resident_bytes = 0
-    monkeypatch.setattr(reception, "resident_bytes", lambda: resident_bytes)
-    async with channel_to_node("aio") as channel:
-        calls = [channel.stream_stream("/ringhold.v1.KV/Watch")(metadata=TOKEN) for _ in range(12)]
-        for call in calls:
-            await call.initial_metadata()
-        assert not any(call.done() for call in calls)
-        resident_bytes = 128 * MIB
-        ends = asyncio.as_completed([end_of(call) for call in calls])
-        assert [await next(ends) for _ in range(8)] == ["OVERLOADED"] * 8
-        for call in calls:
-            await call.done_writing()
-        assert [await end for end in ends] == ["OK"] * 4
 
 
 async def read_body(request):
