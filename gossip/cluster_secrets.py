@@ -19,8 +19,7 @@ class ClusterSecrets:
     So a secret can be replaced while the cluster runs: the nodes learn the new one before any node uses it. HashiCorp's
     memberlist and MongoDB's key files work in the same way.
 
-    A secret is accepted with and without the byte order mark that some editors put before it. It is used as the file
-    has it, because the nodes of release 0.1.0 take the mark for a part of the secret.
+    A secret is also accepted with a byte order mark before it, which nodes up to 0.11.0 send if their file has one.
     """
 
     def __init__(self, secrets: Sequence[bytes]) -> None:

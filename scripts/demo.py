@@ -25,7 +25,6 @@ from benchmarks.servers import free_ports
 from ringhold import Client
 from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.cli.errors import CommandFailed
-from ringhold.api.cli.terminal_encoding import escape_in_streams
 from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
@@ -221,7 +220,7 @@ def stop_at_end_of_stdin(stop: asyncio.Event) -> None:
 
 def main() -> int:
     os.environ.setdefault("GRPC_VERBOSITY", "error")  # no message for each node that stops
-    escape_in_streams()
+    sys.stdout.reconfigure(errors="backslashreplace")
     console = PipeSafeConsole(width=None if sys.stdout.isatty() else WIDTH, highlight=False)
     try:
         with tempfile.TemporaryDirectory(prefix="ringhold-demo-") as folder:

@@ -1,5 +1,8 @@
 """The pauses between attempts: exponential, so that those who retry do not keep an overloaded node busy."""
 
+from collections.abc import Iterator
+from itertools import count
+
 REFUSALS_KEY = "ringhold-refusals"
 """The request header that says how often a call was refused as OVERLOADED, which gives it priority over new calls."""
 
@@ -11,6 +14,11 @@ def longest_pause_s(failures: int, first_s: float, pause_s_max: float) -> float:
     [0.1, 0.2, 0.4, 1.0]
     """
     return min(pause_s_max, first_s * 2.0 ** min(failures, 16))
+
+
+def growing_pauses_s(first_s: float, pause_s_max: float) -> Iterator[float]:
+    """`longest_pause_s` for each failure of a series, without end."""
+    return (longest_pause_s(failures, first_s, pause_s_max) for failures in count())
 
 
 def transfer_allowance_s(size_bytes: int) -> int:

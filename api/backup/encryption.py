@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from .._internal.documents.base64url import decode_base64url
-from .._internal.host.files import read_plain_utf8
+from .._internal.host.files import read_utf8
 from ..limits import KIB
 from .errors import InvalidBackupOptions
 
@@ -33,10 +33,10 @@ class BackupKey:
     def from_file(cls, path: str | os.PathLike[str]) -> Self:
         """Reads a text file with the key in hexadecimal digits or Base64. Raises InvalidBackupOptions."""
         try:
-            text = read_plain_utf8(path, KEY_FILE_BYTES_MAX)
+            text = read_utf8(path, KEY_FILE_BYTES_MAX)
         except OSError as error:
             raise InvalidBackupOptions(f"can't read the key file {path}: {error.strerror or error}") from error
-        lines = text.decode(errors="replace").splitlines()
+        lines = text.splitlines()
         digits = "".join(word for line in lines if not line.lstrip().startswith("#") for word in line.split())
         if re.fullmatch(r"[0-9a-fA-F]{64}", digits):
             return cls(bytes.fromhex(digits))

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from threading import get_ident
 from typing import ParamSpec, TypeVar
 
+from .._internal.backoff import growing_pauses_s
 from ..errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, number_in
 from .workers import pause_work
 
@@ -32,7 +33,7 @@ class Retrier:
         self, function: Callable[Arguments, Result], *arguments: Arguments.args, **options: Arguments.kwargs
     ) -> Result:
         """Call a function until it succeeds. Raises the last error when it has kept failing for `retry_for_s`."""
-        pause_s = PAUSE_S_MIN
+        pauses = growing_pauses_s(PAUSE_S_MIN, PAUSE_S_MAX)
         give_up_at: float | None = None
         while True:
             try:
@@ -45,8 +46,7 @@ class Retrier:
                     raise
                 self._unreported = error
                 self.report()
-                pause_work(pause_s)
-                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+                pause_work(next(pauses))
             else:
                 self._has_reached_cluster = True
                 return result

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Any
 
+from .._internal.listing import listed
 from .._internal.values.paths import PATH_NAMES_MAX, Path, path_text
 from .field_spellings import ROWS_EXAMINED_MAX
 from .rows import ImportWarnings, Row
@@ -80,9 +81,9 @@ class ExtendedJsonFields:
             f"matches nothing. Convert the file ({GUIDE}), or write these paths in queries and declared indexes:"
         )
         for contents, found in paths.items():
-            warnings.note(f"  {listed(found)}: {contents}")
+            warnings.note(f"  {listed_paths(found)}: {contents}")
         if mixed := [field for field, forms in self._forms.items() if len(forms) > 1]:
-            problem = f"the values of {listed(mixed)} have several forms, and a path finds only one of them"
+            problem = f"the values of {listed_paths(mixed)} have several forms, and a path finds only one of them"
             warnings.add("forms", f"{problem}; convert the file to query them together")
 
 
@@ -101,7 +102,5 @@ def form_of(content: Any) -> Path | None:
     return next((form for form in forms if form in CONTENTS), None)
 
 
-def listed(paths: Iterable[Path]) -> str:
-    texts = list(map(path_text, paths))
-    others = f" and {len(texts) - PATHS_SHOWN_MAX} more" if len(texts) > PATHS_SHOWN_MAX else ""
-    return ", ".join(texts[:PATHS_SHOWN_MAX]) + others
+def listed_paths(paths: Iterable[Path]) -> str:
+    return listed(list(map(path_text, paths)), PATHS_SHOWN_MAX)

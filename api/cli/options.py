@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar, cast
 
 from .._internal.arguments import parse_endpoints
-from .._internal.host.files import plain_utf8
+from .._internal.host.files import utf8_text
 from .._internal.keys import WILDCARD_ENDS
 from ..limits import MIB
 from .endpoints import check_endpoints
@@ -147,7 +147,7 @@ def read_input(path: str, what: str) -> bytes:
 def edited_text(content: bytes, what: str) -> bytes:
     """Text that a person may have edited, as plain UTF-8. `what` names it in an error. Raises CommandFailed."""
     try:
-        return plain_utf8(content)
+        return utf8_text(content).encode()
     except OSError as error:
         raise cannot_read(what, error) from error
 

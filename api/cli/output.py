@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 from .._internal.documents.json_forms import json_bytes
 from .._internal.escaping import escaped, escaped_json
 from .errors import UsageError, print_note
-from .terminal_encoding import as_shown
 
 if TYPE_CHECKING:
     from rich.console import Console, ConsoleOptions, RenderableType, RenderResult
@@ -172,7 +171,7 @@ def styled(text: str, style: str = "") -> "Text":
     """Text for a table or a line. Markup in it has no effect, and controls are escaped."""
     from rich.text import Text
 
-    return Text(as_shown(escaped(text)), style)
+    return Text(escaped(text), style)
 
 
 def stacked(*parts: "RenderableType") -> "RenderableType":

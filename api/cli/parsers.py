@@ -9,7 +9,6 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from .._internal.durations import duration_of
-from .terminal_encoding import as_shown
 
 PANEL = "Common options"
 
@@ -115,12 +114,10 @@ class CommandGroup(TyperGroup):
 
 
 def prepare_help(command: Any, ctx: Any) -> None:
-    """Fix two flaws in Typer's help: it shows `<bool>` next to flags, and aligns columns before text is escaped."""
+    """Remove the `<bool>` that Typer shows next to flags."""
     for parameter in command.get_params(ctx):
         if getattr(parameter, "is_flag", False):
             parameter.metavar = ""
-        parameter.metavar = parameter.metavar and as_shown(parameter.metavar)
-        parameter.help = parameter.help and as_shown(parameter.help)
 
 
 class SplitArguments(NamedTuple):

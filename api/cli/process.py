@@ -4,6 +4,7 @@ It imports very little, so that Ctrl-C is handled correctly during startup, too.
 """
 
 import atexit
+import io
 import os
 import signal
 import sys
@@ -16,7 +17,6 @@ from typing import NoReturn
 from .._internal.host.system import IS_POSIX, is_broken_pipe
 from ..errors import RingholdError
 from .errors import AbortCode, CommandFailed, ExitCode, print_error, report_failure
-from .terminal_encoding import escape_in_streams
 
 UNHELD_LOCK_MESSAGES = ("release unlocked lock", "cannot release un-acquired lock")
 
@@ -25,7 +25,8 @@ def run_process(main: Callable[[Sequence[str]], int]) -> NoReturn:
     """Run the command line of this process, then exit."""
     sys.excepthook = report_internal_error
     os.environ.setdefault("GRPC_VERBOSITY", "error")  # no line on stderr for each closed connection
-    escape_in_streams()
+    if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
+        sys.stdout.reconfigure(errors="backslashreplace")  # as stderr does, for a terminal that is not UTF-8
     is_interrupted = False
 
     @atexit.register  # before the exit functions of the command, so that it runs after them

@@ -75,7 +75,7 @@ class TransactionParts:
 def parse_transaction(text: bytes, verbs: Mapping[str, Verb]) -> TransactionParts:
     """Parse the three sections. Raises UsageError, with the number of the line."""
     parts, section = TransactionParts(), 0
-    for number, content in enumerate(text.split(b"\n"), 1):
+    for number, content in enumerate(text.splitlines(), 1):
         line = os.fsdecode(content.strip())
         if not line:
             section += 1

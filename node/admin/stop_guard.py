@@ -9,6 +9,7 @@ random, so that the next checks do not coincide.
 from collections.abc import Callable
 from math import inf
 
+from ...api._internal.backoff import growing_pauses_s
 from ...api._internal.listing import listed
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
@@ -72,7 +73,7 @@ class StopGuard:
 
     async def wait_until_safe(self) -> None:
         give_up_at = self._clock.now() + WAIT_S_MAX
-        pause_s = PAUSE_S_MIN
+        pauses = growing_pauses_s(PAUSE_S_MIN, PAUSE_S_MAX)
         reported: tuple[str, ...] | None = None
         try:
             while self._clock.now() < give_up_at:
@@ -86,8 +87,7 @@ class StopGuard:
                 if cost.is_avoidable and cost.missing != reported:
                     self._warn_of_wait(cost, give_up_at - self._clock.now())
                     reported = cost.missing
-                await self._clock.sleep(self._context.rng.uniform(0, pause_s))
-                pause_s = min(PAUSE_S_MAX, 2 * pause_s)
+                await self._clock.sleep(self._context.rng.uniform(0, next(pauses)))
         finally:
             self._wait_phase = STOP_PHASE_UNSPECIFIED
         await self.announce_stop()

@@ -11,7 +11,7 @@ from typing import Any
 from pydantic import ValidationError
 
 from ...api._internal.durations import duration_of
-from ...api._internal.host.files import read_plain_utf8
+from ...api._internal.host.files import read_utf8
 from ...api.cli.errors import CommandFailed, UsageError
 from ..config import ConfigError, NodeConfig
 from .described_settings import PREFIX, Given, described_settings, time_unit_of
@@ -56,12 +56,10 @@ def given_settings(flags: Mapping[str, str], file: Path | None) -> Mapping[str, 
 
 def settings_in_file(file: Path) -> dict[str, Given]:
     try:
-        text = read_plain_utf8(file, FILE_BYTES_MAX).decode()
+        text = read_utf8(file, FILE_BYTES_MAX)
         document, lines = tomllib.loads(text), key_lines(text)
     except OSError as error:
         raise UsageError(f"{file} can't be read: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise UsageError(f"{file} is not TOML: it is not encoded as UTF-8") from error
     except (ValueError, RecursionError) as error:  # tomllib doesn't convert the error of a number that is too long
         raise UsageError(f"{file} is not TOML: {error}") from error
     given = {key: Given(value, f"{file}:{lines[key]}", key) for key, value in flattened(document)}

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...api._internal.host.durability import make_directory, write_durably
-from ...api._internal.host.files import UTF_16_MARKS, plain_utf8
+from ...api._internal.host.files import utf8_text
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
@@ -43,7 +43,10 @@ def read_cluster_secrets(path: Path) -> Sequence[bytes]:
             content = file.read(FILE_BYTES_MAX + 1)
         if len(content) > FILE_BYTES_MAX:
             raise ClusterSecretError(f"the cluster secret file {path} has more than {FILE_BYTES_MAX} bytes")
-        found = secrets_in(content)
+        # Any bytes are a secret, so the encoding matters only as the cause of a short line.
+        found = [secret for line in content.removeprefix(BOM_UTF8).splitlines() if (secret := line.strip())]
+        if any(len(secret) < SECRET_LENGTH_MIN for secret in found):
+            utf8_text(content)
     except FileNotFoundError as error:
         raise ClusterSecretError(f"the cluster secret file {path} does not exist; {CREATION}") from error
     except PermissionError as error:  # a directory above the file may be to blame
@@ -58,18 +61,6 @@ def read_cluster_secrets(path: Path) -> Sequence[bytes]:
                 f"secret {number} in the cluster secret file {path} has {len(secret)} characters, but needs at least "
                 f"{SECRET_LENGTH_MIN}; {CREATION}"
             )
-    return found
-
-
-def secrets_in(content: bytes) -> list[bytes]:
-    """The lines that are not empty. Raises OSError.
-
-    Any bytes are a secret, so the content is read as UTF-16 only if its lines are too short otherwise: in UTF-16, half
-    of a line end is left over as a line. ClusterSecrets knows the byte order mark of UTF-8.
-    """
-    found = [line.strip() for line in content.splitlines() if line.removeprefix(BOM_UTF8).strip()]
-    if content.startswith(UTF_16_MARKS) and min(map(len, found)) < SECRET_LENGTH_MIN:
-        return secrets_in(plain_utf8(content))
     return found
 
 

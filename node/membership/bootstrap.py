@@ -11,6 +11,7 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from ...api._internal.backoff import growing_pauses_s
 from ...gossip.core.member import Member, MemberState
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport
@@ -130,12 +131,11 @@ class Bootstrap:
         A seed of another cluster is a wrong setting, or its address was given to another machine.
         """
         pending = list(self._seeds)
-        retry_s = RETRY_S_MIN
+        pauses = growing_pauses_s(RETRY_S_MIN, SEED_CHECK_S_MAX)
         while pending:
             answers = await self._request_states(pending)
             pending = [seed for seed in pending if seed not in answers and not self._failures.is_other_cluster(seed)]
-            await self._clock.sleep(retry_s)
-            retry_s = min(SEED_CHECK_S_MAX, retry_s * 2)
+            await self._clock.sleep(next(pauses))
 
     async def run(self) -> None:
         """Return when this node is in the topology and a majority of the founding nodes has adopted the cluster."""

@@ -25,6 +25,7 @@ from aiohttp import ClientSession
 from aiohttp.web import RouteDef
 from google.protobuf.message import DecodeError
 
+from ...api._internal.backoff import longest_pause_s
 from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled, reconnection
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
 from ...gossip.cluster_secrets import NotAuthenticated
@@ -381,7 +382,7 @@ class NetworkTransport:
         self, peer_id: str, kind: str, address: str, open_stream: Callable[[str], Awaitable[None]]
     ) -> None:
         """Open the stream again whenever it ends, with increasing pauses if it fails repeatedly."""
-        pause_s = RETRY_S_MIN
+        failures = 0
         while True:
             started_at = loop_time()
             try:
@@ -391,10 +392,11 @@ class NetworkTransport:
                 pass  # `_check_hello` refuses the peer for a while
             except DialFailed as failure:
                 if not isinstance(failure.__cause__, NoHello):  # a peer that sends no hello may be about to join
-                    pause_s = min(RETRY_S_MAX, pause_s * 2)
+                    failures += 1
             raise_if_cancelled()
             if loop_time() - started_at > RETRY_S_MAX:
-                pause_s = RETRY_S_MIN
+                failures = 0
+            pause_s = longest_pause_s(failures, RETRY_S_MIN, RETRY_S_MAX)
             await asyncio.sleep(self._rng.uniform(pause_s / 2, pause_s))
 
     @contextmanager

@@ -3,7 +3,7 @@
 from hashlib import sha256
 from pathlib import Path
 
-from ...api._internal.host.files import read_plain_utf8
+from ...api._internal.host.files import read_utf8
 from ...api._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ...api._internal.wire.access import message_of
 from ...api.errors import RingholdError
@@ -27,7 +27,7 @@ def read_first_users(folder: Path) -> ChangeAccessRequest | None:
     """
     try:
         files = sorted(path for path in folder.iterdir() if not path.name.startswith("."))  # as the kubelet's own are
-        tokens = {path.name: read_plain_utf8(path, FILE_BYTES_MAX).strip() for path in files}
+        tokens = {path.name: read_utf8(path, FILE_BYTES_MAX).encode().strip() for path in files}
     except OSError as error:
         raise StartupError(f"first_users_dir: {error.filename} can't be read: {error.strerror}") from error
     if not tokens:

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 
 import msgspec
 
+from ...api._internal.backoff import longest_pause_s
 from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import process_name
 from ..config import NodeConfig
@@ -175,7 +176,7 @@ class MachineSupervisor:
         started again, up to STARTS_TO_LEAVE_MAX times.
         """
         loop = asyncio.get_running_loop()
-        delay_s = RESTART_DELAY_S_MIN
+        failures = 0
         starts_to_leave = 0
         await self._wait_for_turn(child)
         while not self._is_stopping or self._must_start_to_leave(child, starts_to_leave):
@@ -197,14 +198,15 @@ class MachineSupervisor:
             if all(each.has_failed and not each.has_started for each in self._children):
                 self._give_up(child)  # the settings are wrong, and each process has said so
             if loop.time() - started_at >= STABLE_S:
-                delay_s = RESTART_DELAY_S_MIN
+                failures = 0
+            delay_s = longest_pause_s(failures, RESTART_DELAY_S_MIN, RESTART_DELAY_S_MAX)
             restart = {} if self._is_stopping else {"restart_in_s": delay_s}
             cause = {"error": child.failure} if child.failure else {}
             self._log.error("process_exited", process=child.number, reason=exit_text(code), **cause, **restart)
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
                     await self._wait_until(lambda: False)  # sleeps for `delay_s`, unless the supervisor stops
-            delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
+            failures += 1
 
     def _give_up(self, child: SupervisedProcess) -> None:
         """Stop all processes, because this one can't start."""

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, DummyCookieJar, TCPConnector
 
+from ...api._internal.backoff import growing_pauses_s
 from ...api._internal.host.files import read_at_most
 from ..runtime.clock import Clock
 from .policy import (
@@ -143,14 +144,13 @@ class StatefulSetApi:
         last = ApiUnreachable(f"{self._api} did not answer within {self._fetch_s_max:g} s")
         try:
             async with asyncio.timeout(self._fetch_s_max):
-                pause_s = PAUSE_S_MIN
+                pauses = growing_pauses_s(PAUSE_S_MIN, PAUSE_S_MAX)
                 while True:
                     try:
                         return await self._request_once(method, path, patch)
                     except ApiUnreachable as error:
                         last = error
-                    await self._clock.sleep(pause_s)
-                    pause_s = min(PAUSE_S_MAX, pause_s * 2)
+                    await self._clock.sleep(next(pauses))
         except TimeoutError as error:
             raise last from error
 

@@ -3,16 +3,14 @@
 import io
 import os
 import sys
-from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from ..._internal.host.files import UTF_16_MARKS
 from ...errors import RingholdError
 from ...limits import MIB
 from ..errors import CommandFailed, ExitCode, UsageError, report_failure
-from ..options import INPUT_BYTES_MAX, edited_text, read_input
+from ..options import INPUT_BYTES_MAX, edited_text
 from ..output import field_table, show_table
 from .entries import OUTSIDE_ONLY, ShellEntry, command_words, entries_of, named_command, shell_commands
 
@@ -83,8 +81,4 @@ def lines_of_stdin() -> Iterator[str]:
     while line := sys.stdin.buffer.readline(INPUT_BYTES_MAX + 1):
         if len(line) > INPUT_BYTES_MAX:
             raise UsageError(f"a line is longer than {INPUT_BYTES_MAX // MIB} MiB")
-        if line.startswith(UTF_16_MARKS):  # its lines don't end at the byte of a line feed
-            script = line + read_input("-", "a script in UTF-16")
-            yield from map(os.fsdecode, edited_text(script, "the script").splitlines())
-        else:
-            yield os.fsdecode(line.removeprefix(BOM_UTF8).removesuffix(b"\n").removesuffix(b"\r"))
+        yield os.fsdecode(edited_text(line, "the script").removesuffix(b"\n").removesuffix(b"\r"))

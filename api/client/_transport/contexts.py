@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-from ..._internal.host.files import read_plain_utf8
+from ..._internal.host.files import read_utf8
 from ...errors import InvalidRequest, Reason
 from .._core.access import check_token
 from .tls import Tls
@@ -175,7 +175,7 @@ def home_expanded(path: Path, file: str) -> Path:
 def read_text(path: Path, bytes_max: int) -> str:
     """Reads a small UTF-8 file. Raises InvalidRequest if it can't be read or is too large."""
     try:
-        return read_plain_utf8(path, bytes_max).decode(errors="replace")
+        return read_utf8(path, bytes_max)
     except OSError as error:
         raise invalid(path, error.strerror or str(error)) from error
 

@@ -136,7 +136,7 @@ def test_txn(ringhold: RunCommand, tmp_path: Path) -> None:
     file = tmp_path / "t.txn"
     failure = b"FAILURE\n{t}a\tx y\n{t}b\n0\n"
     note = "skipped set {t}a, incr {t}n, touch {t}n: a comparison failed\n"
-    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+    for encoding in ("utf-8", "utf-8-sig"):
         file.write_text(text.decode(), encoding, newline="\r\n")
         assert ringhold("txn", str(file), "-o", "plain") == CommandResult(6, failure, note)
     note = "skipped incr {t}n: what follows the second empty line runs only after FAILURE\n"

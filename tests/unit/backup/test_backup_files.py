@@ -156,7 +156,6 @@ def test_a_chain_of_differences_gives_the_last_state(states):
     [
         f"{SECRET.hex()}\n".encode(),
         f"\ufeff# the key of the shop\r\n {SECRET.hex().upper()} \r\n".encode(),
-        f"{SECRET.hex()}\r\n".encode("utf-16"),
         b64encode(SECRET),
         b64encode(SECRET, b"-_"),
     ],

@@ -8,8 +8,9 @@ import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
+from ringhold.api._internal.host.files import read_pem
+from ringhold.api.backup import BackupKey
 from ringhold.api.client._transport.contexts import ConnectionSettings, read_contexts
-from ringhold.api.errors import InvalidRequest
 from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
 from ringhold.node.cli.settings import settings_in_file
 from ringhold.node.datadir.cluster_secret import read_cluster_secrets
@@ -19,7 +20,7 @@ Saved = Callable[[str], Path]
 SECRET, NEW_SECRET = "a" * 64, "b" * 64
 
 
-@pytest.fixture(params=["utf-8", "utf-8-sig", "utf-16"])
+@pytest.fixture(params=["utf-8", "utf-8-sig"])
 def saved(request: pytest.FixtureRequest, tmp_path: Path) -> Saved:
     """Saves a text with CRLF, as Notepad and PowerShell do."""
 
@@ -54,15 +55,21 @@ def test_contexts_tokens_and_settings(saved: Saved) -> None:
     assert (setting.value, "saved:2" in setting.origin) == ("n1", True)
 
 
-def test_damaged_utf_16_is_named(tmp_path: Path) -> None:
-    """`>>` of another shell appends UTF-8 to it."""
-    (tmp_path / "token").write_bytes("rh_token".encode("utf-16") + b"\n")
-    with pytest.raises(InvalidRequest, match="begins like UTF-16, but is not; save it as UTF-8"):
-        ConnectionSettings(token_file=str(tmp_path / "token")).read_token()
+@pytest.mark.parametrize("encoding", ["utf-16", "latin-1"])
+def test_another_encoding_is_named(encoding: str, ringhold: RunCommand, tmp_path: Path) -> None:
+    """Windows PowerShell 5 writes UTF-16 with `>`."""
+    (path := tmp_path / "saved").write_text("# für\n" + SECRET + "\n", encoding, newline="\r\n")
+    path.chmod(0o600)
+    readers = (read_contexts, settings_in_file, read_cluster_secrets, BackupKey.from_file, read_pem)
+    for read in (*readers, lambda path: ConnectionSettings(token_file=str(path)).read_token()):
+        with pytest.raises(Exception, match="it is not UTF-8; save it as UTF-8"):
+            read(path)
+    for command in ("txn", "shell"):
+        refused = ringhold(command, stdin=path.read_bytes())
+        assert (refused.code, "save it as UTF-8" in refused.err) == (2, True)
 
 
 def test_a_script_of_the_shell(saved: Saved, ringhold: RunCommand) -> None:
-    """The second byte of `Ċ` in UTF-16 is that of a line feed."""
     script = saved('# a comment\nset k "Ċ"\nget k\n').read_bytes()
     assert ringhold("shell", "-o", "plain", stdin=script) == CommandResult(0, "1\nĊ".encode(), "")
 
@@ -78,11 +85,11 @@ def test_a_secret_is_the_same_secret(saved: Saved) -> None:
     assert not clean.find(prove(BOM_UTF8 + NEW_SECRET.encode(), b"hello"), b"hello")
 
 
-@pytest.mark.parametrize("line", [BOM_UTF8 + SECRET.encode(), SECRET.encode("utf-16"), b"\xff\xfe" + b"\xd8" * 63])
-def test_a_secret_of_an_earlier_release_is_still_used(line: bytes, tmp_path: Path) -> None:
-    """Its nodes take all bytes of a line for the secret, and must accept an upgraded node with the same file."""
+@pytest.mark.parametrize("line", [BOM_UTF8 + SECRET.encode(), b"\xff\xfe" + b"\xd8" * 63])
+def test_the_secret_that_the_last_release_sends_is_accepted(line: bytes, tmp_path: Path) -> None:
+    """Its nodes send all bytes of a line, and accept them without the mark."""
     (path := tmp_path / "secret").write_bytes(line)
     path.chmod(0o600)
     upgraded = ClusterSecrets(read_cluster_secrets(path))
-    assert is_proof(prove(upgraded.first, b"hello"), line, b"hello")
+    assert is_proof(prove(upgraded.first, b"hello"), line.removeprefix(BOM_UTF8), b"hello")
     assert upgraded.find(prove(line, b"hello"), b"hello") == line

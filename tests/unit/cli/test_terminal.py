@@ -31,15 +31,13 @@ def test_flags_show_no_value(command, capsys):
 
 @pytest.mark.exhaustive
 def test_a_locale_that_is_not_utf8_gets_escapes():
-    """Help stays aligned, and JSON stays UTF-8."""
+    """JSON stays UTF-8."""
 
     def ringhold(*arguments):
         command = [sys.executable, "-m", "ringhold", *arguments]
         environment = {**os.environ, "PYTHONIOENCODING": "latin-1"}
         return subprocess.run(command, env=environment, capture_output=True, check=True)
 
-    box = [line for line in ringhold("get", "--help").stdout.splitlines() if line.startswith((b"|", b"+"))]
-    assert len(set(map(len, box))) == 1
     with fake_cluster() as cluster, Client(cluster.endpoints) as client:
         client.set("k", "Zürich ☃ 😀")
         get = ("--endpoints", ",".join(cluster.endpoints), "get", "k")

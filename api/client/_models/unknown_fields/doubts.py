@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from typing_extensions import is_typeddict
 
+from ...._internal import listing
 from ....errors import format_key
 from .array_matching import grouped
 from .stored_record import StoredRecord
@@ -94,6 +95,4 @@ def listed(names: Iterable[str]) -> str:
     >>> listed({"tax", SKIPPED, "admin"})
     "'admin', 'tax', elements that it can't load"
     """
-    shown = sorted(each if each is SKIPPED else repr(each) for each in names)
-    rest = f" and {len(shown) - NAMES_SHOWN_MAX} more" if len(shown) > NAMES_SHOWN_MAX else ""
-    return ", ".join(shown[:NAMES_SHOWN_MAX]) + rest
+    return listing.listed(sorted(each if each is SKIPPED else repr(each) for each in names), NAMES_SHOWN_MAX)
