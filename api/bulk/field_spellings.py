@@ -4,6 +4,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from .._internal.listing import listed
 from .._internal.values.paths import NAME, Path, escaped_name, path_text
 from .rows import ImportWarnings, quoted_names
 
@@ -37,9 +38,8 @@ class FieldSpellings:
 
     def report(self, warnings: ImportWarnings) -> None:
         if paths := list(self._escaped):
-            others = f" and {len(paths) - SPELLINGS_SHOWN_MAX} more" if len(paths) > SPELLINGS_SHOWN_MAX else ""
             warnings.note(
-                f"in queries and declared indexes, write {', '.join(paths[:SPELLINGS_SHOWN_MAX])}{others}; "
+                f"in queries and declared indexes, write {listed(paths, SPELLINGS_SHOWN_MAX)}; "
                 f"JSON doubles the backslash, as in {{{json.dumps(paths[0], ensure_ascii=False)}: …}}"
             )
         if names := list(self._unreachable):

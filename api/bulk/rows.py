@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, TypeAlias
 
+from .._internal.listing import listed
+
 FIELDS_SHOWN_MAX = 50
 NAME_CHARACTERS_SHOWN_MAX = 80
 
@@ -104,8 +106,7 @@ def quoted_names(names: Sequence[str]) -> str:
     >>> quoted_names(["id", "first name"])
     "'id', 'first name'"
     """
-    shown = ", ".join(repr(name[:NAME_CHARACTERS_SHOWN_MAX]) for name in names[:FIELDS_SHOWN_MAX])
-    return shown if len(names) <= FIELDS_SHOWN_MAX else f"{shown} and {len(names) - FIELDS_SHOWN_MAX} more"
+    return listed([repr(name[:NAME_CHARACTERS_SHOWN_MAX]) for name in names], FIELDS_SHOWN_MAX)
 
 
 def similar_name_text(wanted: str, names: Iterable[str]) -> str:

@@ -90,12 +90,29 @@ async def count(requests, _context):
     return repr([len(each) async for each in requests]).encode()
 
 
+class RefusingAbsentRequests(grpc.aio.ServerInterceptor):
+    """By itself, grpc.aio never answers a unary call that has no valid message."""
+
+    async def intercept_service(self, continuation, details):
+        found = await continuation(details)
+        if found is None or found.unary_unary is None:
+            return found
+
+        async def serve(_, context):
+            if (request := await context.read()) is grpc.aio.EOF:
+                await context.abort(grpc.StatusCode.UNIMPLEMENTED, "the method takes exactly one request")
+            return await found.unary_unary(request, context)
+
+        return grpc.stream_unary_rpc_method_handler(serve, found.request_deserializer, found.response_serializer)
+
+
 @asynccontextmanager
 async def both_servers(tls=None):
     """Yields the ports of grpcio's server and of the node's."""
     async with AsyncExitStack() as stack:
         ports = []
-        for server in (grpc.aio.server(options=ORACLE_OPTIONS), make_grpc_server(LIMITS)):
+        oracle = grpc.aio.server(options=ORACLE_OPTIONS, interceptors=[RefusingAbsentRequests()])
+        for server in (oracle, make_grpc_server(LIMITS)):
             dispatcher = dispatcher_of({METHODS[f"{KV}/Get"]: get}, rules=lambda: RULES)
             server.add_generic_rpc_handlers(client_services(dispatcher))
             unary = {"Describe": describe, "Fail": fail}
