@@ -66,7 +66,7 @@ def test_another_encoding_is_named(encoding: str, ringhold: RunCommand, tmp_path
             read(path)
     for command in ("txn", "shell"):
         refused = ringhold(command, stdin=path.read_bytes())
-        assert (refused.code, "save it as UTF-8" in refused.err) == (2, True)
+        assert (refused.code, "save it as UTF-8" in refused.err) == (1, True)
 
 
 def test_a_script_of_the_shell(saved: Saved, ringhold: RunCommand) -> None:
