@@ -5,8 +5,8 @@ id opens all three. Each is reopened independently when it fails, so that heartb
 have connections of their own (grpc_snapshots.py).
 
 All three are WebSockets, because a message there costs a third of one on a gRPC stream. Those for requests and
-heartbeats begin as gRPC streams, on which nodes up to 0.2.0 continue. Between newer nodes the gRPC stream stays open as
-the *tether* of the WebSocket, which ends with it. So a link works only while the gRPC port does, which snapshots need.
+heartbeats begin as gRPC streams. Such a stream stays open as the *tether* of the WebSocket, which ends with it. So a
+link works only while the gRPC port does, which snapshots need.
 
 Each stream begins with a hello in both directions, by which the nodes prove that they know the cluster secret
 (authentication.py). It names the cluster, the sender and the intended receiver, so that a stream to a wrong node or
@@ -90,11 +90,6 @@ class DialFailed(Exception):
 
 def loop_time() -> float:
     return asyncio.get_running_loop().time()
-
-
-def is_tether(stream: ByteStream, hello: Hello) -> bool:
-    """Whether the messages of a stream travel over another one, given the hello of the peer."""
-    return hello.prefers_websocket and not isinstance(stream, RaftWebSocket)
 
 
 async def end_after_tether(tether: ByteStream, stream: PeerStream[Message]) -> None:
@@ -259,8 +254,8 @@ class NetworkTransport:
         """The gRPC service to which peers open their streams."""
         return peer_service(
             {
-                PeerMethod.EXCHANGE: partial(self._accept, kind=Frame, run=self._run_requests),
-                PeerMethod.HEARTBEATS: partial(self._accept, kind=Heartbeat, run=self._run_heartbeats),
+                PeerMethod.EXCHANGE: partial(self._accept_tether, kind=Frame.__name__),
+                PeerMethod.HEARTBEATS: partial(self._accept_tether, kind=Heartbeat.__name__),
                 PeerMethod.SNAPSHOT: self._accept_snapshot,
             }
         )
@@ -303,19 +298,18 @@ class NetworkTransport:
         if opening is None:
             return
         hello = opening.hello
-        if is_tether(accepted, hello):
-            await self._hold_tether(accepted, (hello.node_id, kind.__name__))
-            return
         stream = PeerStream(kind, hello.node_id, incarnation_of(hello), MessageStream(accepted, kind))
         try:
             await self._run_stream(stream, run)
         except InvalidMessage as error:
             await accepted.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
-    async def _hold_tether(self, accepted: AcceptedStream, key: tuple[str, str]) -> None:
+    async def _accept_tether(self, accepted: AcceptedStream, kind: str) -> None:
         """Return when this node stops, or the peer replaces the stream or ends it, as it does after the WebSocket."""
-        if self._is_stopped:
+        opening = await self._receive_hello(accepted, kind)
+        if opening is None or self._is_stopped:
             return
+        key = opening.hello.node_id, kind
         if key in self._tethers:
             self._tethers[key].cancel()
         async with asyncio.TaskGroup() as group:  # `stop` cancels this task, and not that of the gRPC call
@@ -423,10 +417,10 @@ class NetworkTransport:
         """Open a stream, exchange hellos, and run it until it ends."""
         async with open_call(target) as call:
             hello = await self._exchange_hellos(call, kind.__name__, peer_id)
-            if is_tether(call, hello):
-                await self._open_tethered(call, kind, peer_id, run)
-            else:
+            if isinstance(call, RaftWebSocket):
                 await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
+            else:
+                await self._open_tethered(call, kind, peer_id, run)
 
     async def _open_tethered(
         self,

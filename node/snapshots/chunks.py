@@ -6,7 +6,6 @@ docs/internals/consensus.md.
 """
 
 from bisect import bisect_left
-from collections.abc import Sequence
 from itertools import accumulate
 from operator import add, itemgetter
 from struct import Struct
@@ -14,7 +13,7 @@ from struct import Struct
 from google.protobuf.message import DecodeError
 from xxhash import xxh3_64
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, StoredRow
+from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
 from ..statemachine.instants import LISTED_MAX
@@ -68,25 +67,12 @@ def snapshot_ranges(group: int) -> list[Bounds]:
 
 
 def checksum_of(chunk: SnapshotChunk, previous_checksum: int) -> int:
-    """xxh3_64 of `is_last`; state, keys and values, each with its length; the changes; and the table part."""
+    """xxh3_64 of `is_last`, the state with its length, the changes, and the table part."""
     digest = xxh3_64(_LAST if chunk.is_last else _NOT_LAST, seed=previous_checksum)
-    parts = [chunk.state]
-    for row in chunk.rows:
-        parts += (row.key, row.value)
-    digest.update(b"".join([piece for part in parts for piece in (_LENGTH(len(part)), part)]))
+    digest.update(_LENGTH(len(chunk.state)) + chunk.state)
     digest.update(chunk.changes)
     digest.update(chunk.table_part)
     return digest.intdigest()
-
-
-def make_chunk(
-    view: int, rows: Sequence[Row], previous_checksum: int, *, state: bytes = b"", is_last: bool = False
-) -> SnapshotChunk:
-    """A chunk of an engine view. `previous_checksum` is 0 for the first one."""
-    stored = [StoredRow(key=key, value=value) for key, value in rows]
-    chunk = SnapshotChunk(view=view, state=state, rows=stored, is_last=is_last)
-    chunk.checksum = checksum_of(chunk, previous_checksum)
-    return chunk
 
 
 def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> None:
@@ -95,23 +81,18 @@ def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> N
         raise InvalidChunk(f"the chunk belongs to copy {chunk.view}, but {view or 'a new one'} was requested")
     if chunk.checksum != checksum_of(chunk, previous_checksum):
         raise InvalidChunk("the chunk is damaged, or a chunk before it is missing")
-    needs_state = not view or (chunk.is_last and chunk.HasField("changes"))  # the first, and a live transfer's last
+    needs_state = not view or chunk.is_last
     if bool(chunk.state) is not needs_state:
         raise InvalidChunk("the chunk lacks the state of the group, or has one in the wrong place")
     if max(chunk.disk_bytes, chunk.remaining_bytes) >= NUMBER_MAX:
         raise InvalidChunk("a size in the chunk is not below 2^62")
 
 
-def batch_of(chunk: SnapshotChunk, group: int, after_key: bytes) -> WriteBatch:
-    """What the receiver of a chunk writes. `after_key` is the last of the earlier `rows`. Raises InvalidChunk."""
+def batch_of(chunk: SnapshotChunk, group: int) -> WriteBatch:
+    """What the receiver of a chunk writes. Raises InvalidChunk."""
+    if not chunk.HasField("changes"):
+        raise InvalidChunk("the chunk lacks its changes")
     batch = _decode_changes(chunk.changes)
-    for row in chunk.rows:
-        if row.key <= after_key:
-            raise InvalidChunk("the rows of the chunk are out of order")
-        after_key = row.key
-        batch.put(after_key, row.value)
-    if not batch and not chunk.is_last and not chunk.HasField("changes"):
-        raise InvalidChunk("only the last chunk may have no rows")
     ends = dict(snapshot_ranges(group))
     has_own_ranges = all(start < end <= ends.get(_prefix_of(start), b"") for start, end in batch.range_deletes)
     if not has_own_ranges or not set(map(_prefix_of, batch.changes)) <= ends.keys():
@@ -172,11 +153,9 @@ class SnapshotRows:
     It keeps no row from one call to the next, so `reader` may change in between.
     """
 
-    def __init__(self, *, group: int, reader: Reader, after_key: bytes = b"") -> None:
+    def __init__(self, *, group: int, reader: Reader) -> None:
         self._reader = reader
-        self._ranges = [
-            (max(start, after_key + b"\x00"), end) for start, end in snapshot_ranges(group) if end > after_key
-        ]
+        self._ranges: list[KeyRange] = list(snapshot_ranges(group))
         self._limit = CHUNK_ROWS_MAX
         """A scan counts only the bytes of values. So where keys are long, it asks for fewer rows."""
         self._bytes_read = self._disk_bytes_read = 0

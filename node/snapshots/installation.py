@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk, SnapshotRequest
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..replication.replica_sizes import temporary_disk_bytes
 from ..storage.engine import WriteBatch
 from ..storage.space import FILL_FACTOR
 from ..storage.tables import TablePart
@@ -76,8 +75,6 @@ class Installation:
     state: GroupState | None = None
     """The newest group state that has arrived. It belongs to the rows only when the snapshot is complete."""
     view: int = 0  # the source's id for the transfer; 0 before the first chunk
-    is_live: bool = False  # whether the source sends a live transfer (live_transfer.py), and not a fixed view
-    after_key: bytes = b""  # the last row received of a fixed view; a broken stream resumes after it
     highest_key: bytes = b""  # how far the source's *walk*, its scan in key order, has come
     after_checksum: int = 0  # that of the last chunk received
     is_complete: bool = False
@@ -109,7 +106,6 @@ class Installation:
             group=self.group,
             replica_id=self.replica_id,
             view=self.view,
-            after_key=self.after_key,
             after_checksum=self.after_checksum,
             accepts_changes=True,
             is_repair_only=self.is_repair_only,
@@ -119,19 +115,14 @@ class Installation:
     def accept(self, chunk: SnapshotChunk) -> WriteBatch:
         """Validate a received chunk, note that it has arrived, and return what it changes. Raises InvalidChunk."""
         validate_chunk(chunk, self.view, self.after_checksum)
-        if self.view and chunk.HasField("changes") is not self.is_live:
-            raise InvalidChunk("the chunk is of another kind than those before it")
-        batch = batch_of(chunk, self.group, self.after_key)
+        batch = batch_of(chunk, self.group)
         part = self.table_part = table_part_of(chunk, self.group, self.table_offset)
-        if part and not (self.table_engine and self.is_live):
+        if part and not self.table_engine:
             raise InvalidChunk("the chunk has a table part where rows are expected")
         if chunk.state:
             self.state = group_state_of(chunk)
         assert self.state is not None, "a valid first chunk has the state"
         self.view, self.after_checksum, self.is_complete = chunk.view, chunk.checksum, chunk.is_last
-        self.is_live = chunk.HasField("changes")
-        if chunk.rows:
-            self.after_key = chunk.rows[-1].key
         self.rows += len(batch.changes)
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
         if part:
@@ -145,9 +136,9 @@ class Installation:
         if not self.is_behind_walk:
             self.highest_key = last_key
             self.walked_bytes += size
-        self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes + temporary_disk_bytes(self.state)
+        self.disk_bytes = chunk.disk_bytes
         self.file_share.CopyFrom(chunk.file_share)
-        self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.disk_bytes - self.bytes)
+        self.remaining_bytes = chunk.remaining_bytes
         return batch
 
     def extrapolated_bytes(self, engine_bytes: int, expected_ratio: float) -> int:

@@ -276,8 +276,8 @@ class SnapshotInstaller:
             self._log.outrun(installation)
 
     async def _release(self, installation: Installation) -> None:
-        """Let the source forget a live transfer. If that fails, it does so after `COPY_KEEP_S`."""
-        if not installation.is_live:
+        """Let the source forget the transfer. If that fails, it does so after `COPY_KEEP_S`."""
+        if not installation.view:
             return
         request = SnapshotRequest(group=installation.group, view=installation.view, is_release=True)
         with suppress(SessionEnded, SnapshotRefused, TimeoutError):
@@ -312,7 +312,7 @@ class SnapshotInstaller:
 
     def _silence_s_max(self, installation: Installation) -> float:
         """How long to wait for a silent source: as long as it would take to get as far with another."""
-        invested_s = min(installation.receiving_s, COPY_KEEP_S) if installation.is_live else 0.0
+        invested_s = min(installation.receiving_s, COPY_KEEP_S)
         has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}
         return invested_s if has_other_source else max(invested_s, PROGRESS_TIMEOUT_S)
 
@@ -334,10 +334,6 @@ class SnapshotInstaller:
                 self._note_outrun(installation, chunk)
                 await self._throttle.spend(sent_bytes, worked_s, is_urgent=chunk.is_urgent)
             self._finish(installation)
-            # Everything has arrived. Read the end of the stream, or the source keeps a view for a resumption.
-            if not installation.is_live:
-                with suppress(SessionEnded, SnapshotRefused):
-                    await self._next_chunk(chunks)
 
     async def _next_chunk(self, chunks: Chunks) -> SnapshotChunk:
         try:

@@ -13,13 +13,11 @@ from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
-from ..statemachine.contract import StateMachine, load_state
+from ..statemachine.contract import StateMachine
 from ..storage.checksums import Damaged
-from ..storage.engine import EngineView, ViewClosed, WriteBatch
-from ..storage.keyspace import state_key
+from ..storage.engine import WriteBatch
 from . import table_walk
 from .brake import Brake
-from .chunks import SnapshotRows, make_chunk
 from .live_transfer import LiveTransfer
 from .precedence import Precedence
 from .race import Race
@@ -33,8 +31,6 @@ STREAMS_MAX = 4
 COPY_KEEP_S = 300.0
 """How long a live transfer waits for its stream to be resumed, if its changed keys fit into their memory."""
 
-VIEW_KEEP_S = 10.0
-"""How long the transfer of a view waits. The view keeps all data that was deleted or replaced since."""
 
 CHECK_INTERVAL_S = 1.0
 
@@ -49,43 +45,6 @@ EXPORT_BACKLOG_MAX = 0.25
 """Each checkpoint adds up to two files to level 0. Leaders reject commands at twice this backlog."""
 
 
-class ViewTransfer:
-    """A snapshot transfer from one engine view, which it owns, for targets of version 0.3.0 and earlier.
-
-    It sends the state at its beginning. It fails if the engine closes the view, or the leader compacts the log after
-    it, before the last chunk. See docs/operate/upgrade-older.md.
-    """
-
-    def __init__(self, *, copy_id: int, group: int, view: EngineView) -> None:
-        self._id = copy_id
-        self._group = group
-        self._view = view
-        self._walk = SnapshotRows(group=group, reader=view)
-        self._checksum = 0
-        self.applied_index = -1
-        """The applied index of the view; known from the first chunk on."""
-
-    def next_chunk(self) -> SnapshotChunk:
-        """The next chunk, with its checksum. Raises Damaged and ViewClosed."""
-        state = b""
-        if self.applied_index < 0:
-            self.applied_index = load_state(self._view, self._group).applied_index
-            state = self._view.get(state_key(self._group)) or b""
-        rows = self._walk.next_rows()
-        chunk = make_chunk(self._id, rows, self._checksum, state=state, is_last=self._walk.is_at_end)
-        self._checksum = chunk.checksum
-        return chunk
-
-    def rewind(self, request: SnapshotRequest) -> bool:
-        """Continue after the last chunk that the target has. False if it names none."""
-        self._walk = SnapshotRows(group=self._group, reader=self._view, after_key=request.after_key)
-        self._checksum = request.after_checksum
-        return bool(request.after_key)
-
-    def close(self) -> None:
-        self._view.close()
-
-
 @dataclass(eq=False)
 class ServedTransfer:
     """A transfer that is being sent, or that waits for its stream to be resumed."""
@@ -93,7 +52,7 @@ class ServedTransfer:
     id: int
     peer_id: str
     group: int
-    copy: LiveTransfer | ViewTransfer
+    copy: LiveTransfer
     state_machine: StateMachine
     """The replica's state machine at the start. While the replica keeps it, only group commits change the rows."""
     brake: Brake
@@ -150,7 +109,7 @@ class SnapshotSource:
             for served in list(self._copies.values()):
                 if served.kept_until is not None and self._clock.now() >= served.kept_until:
                     self._close(served, "it was not resumed in time")
-                elif isinstance(served.copy, LiveTransfer):
+                else:
                     served.copy.check_export(has_room=has_room_for_checkpoints(self._replication))
 
     def close(self) -> None:
@@ -164,7 +123,7 @@ class SnapshotSource:
         if request.is_release:
             self._close(self._find(peer_id, request), "the target has released it")
             return
-        if request.accepts_changes and not request.view:
+        if not request.view:
             await self._replica_set.sizes.measure(request.group)
         served = self._resume(peer_id, request) if request.view else self._open(peer_id, request)
         stream = served.stream = object()  # a token: a later stream replaces it, and so ends this one
@@ -174,15 +133,13 @@ class SnapshotSource:
             while not is_last:
                 if served.stream is not stream:
                     raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream has taken over the transfer")
-                if isinstance(served.copy, LiveTransfer) and not served.copy.prepare():
+                if not served.copy.prepare():
                     await self._clock.sleep(PART_POLL_S)
                     continue
                 began = self._clock.now()
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
-                worked_s = self._clock.now() - began
-                if isinstance(served.copy, LiveTransfer):
-                    worked_s += CHILD_CPU_WEIGHT * served.copy.child_cpu_s
+                worked_s = self._clock.now() - began + CHILD_CPU_WEIGHT * served.copy.child_cpu_s
                 yield chunk
                 is_last = chunk.is_last
                 served.bytes_sent += size
@@ -192,10 +149,7 @@ class SnapshotSource:
         finally:
             if served.stream is stream:
                 served.brake.reset()
-                is_live = isinstance(served.copy, LiveTransfer)
-                served.kept_until = self._clock.now() + (COPY_KEEP_S if is_live else VIEW_KEEP_S)
-                if is_last and not is_live:  # such a target releases nothing
-                    self._close(served, "it is complete")
+                served.kept_until = self._clock.now() + COPY_KEEP_S
 
     async def _yield_to_writers(self, served: ServedTransfer) -> None:
         if served.is_repair or served.group not in self._replica_set.replicas:
@@ -213,17 +167,11 @@ class SnapshotSource:
             raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
         try:
             chunk = copy.next_chunk()
-        except ViewClosed as error:
-            self._close(served, str(error))
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because) from error
         except Damaged as error:
             self._close(served, f"a row of a snapshot is damaged: {error}")
             self._replica_set.rebuild_from_peers(group, served.closed_because)
             raise SnapshotRefused(SnapshotRefusal.DAMAGED, served.closed_because) from error
         served.is_repair = self._precedence.is_repair(group, served.peer_id, self._clock.now())
-        if isinstance(copy, ViewTransfer):
-            self._replica_set.report_snapshot_progress(group, served.peer_id, copy.applied_index)
-            return chunk
         self._replica_set.report_snapshot_progress(group, served.peer_id, served.state_machine.state.applied_index)
         served.race.count_sent(self._clock.now(), is_urgent=chunk.is_urgent)
         if served.is_repair:
@@ -240,11 +188,10 @@ class SnapshotSource:
     def _note_write(self, batch: WriteBatch) -> None:
         held_bytes: dict[ServedTransfer, int] = {}
         for served in self._copies.values():
-            if isinstance(served.copy, LiveTransfer):
-                chunks = served.copy.note(batch)
-                served.brake.count_written(chunks)
-                served.race.count_written(chunks)
-                held_bytes[served] = served.copy.changed_key_bytes
+            chunks = served.copy.note(batch)
+            served.brake.count_written(chunks)
+            served.race.count_written(chunks)
+            held_bytes[served] = served.copy.changed_key_bytes
         if sum(held_bytes.values()) > self._changed_bytes_max:
             largest = max(held_bytes, key=held_bytes.__getitem__)
             self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
@@ -263,11 +210,7 @@ class SnapshotSource:
             )
         self._make_room(peer_id, request)
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        copy: LiveTransfer | ViewTransfer
-        if request.accepts_changes:
-            copy = LiveTransfer(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
-        else:
-            copy = ViewTransfer(copy_id=copy_id, group=group, view=engine.snapshot())
+        copy = LiveTransfer(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
         self._write_loop.observe_batch = self._note_write
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
         served = ServedTransfer(

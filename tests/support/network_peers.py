@@ -31,7 +31,7 @@ from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
 from ringhold.node.peers.network_transport import NetworkTransport
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.raft_websocket import RAFT_PATH
+from ringhold.node.peers.raft_websocket import KIND_PARAMETER, RAFT_PATH
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
@@ -252,23 +252,27 @@ async def exchange_heartbeats(one: Peer, other: Peer, number: int = 1) -> None:
 
 
 class SocketClosed(Exception):
-    """The peer has closed the WebSocket with this status code."""
+    """The peer has closed the WebSocket for this reason, which begins with a status code."""
 
-    def __init__(self, code: grpc.StatusCode) -> None:
-        self.code = code
+    def __init__(self, reason: str) -> None:
+        super().__init__(reason)
+        self.code = grpc.StatusCode[reason.partition(":")[0]]
 
 
 class SocketCall:
-    """A Raft WebSocket with the interface of a gRPC stream of bytes."""
+    """A WebSocket with the interface of a gRPC stream of bytes."""
 
-    def __init__(self, client: ClientSession, address: str) -> None:
+    def __init__(self, client: ClientSession, address: str, kind: Kind = RaftFrame) -> None:
+        self._params = {} if kind is RaftFrame else {KIND_PARAMETER: kind.__name__}
         self._client = client
         self._address = address
         self.socket: ClientWebSocketResponse | None = None
 
     async def connect(self) -> ClientWebSocketResponse:
         if self.socket is None:
-            self.socket = await self._client.ws_connect(f"http://{self._address}{RAFT_PATH}", autoclose=False)
+            self.socket = await self._client.ws_connect(
+                f"http://{self._address}{RAFT_PATH}", params=self._params, autoclose=False
+            )
         return self.socket
 
     async def write(self, message: bytes) -> None:
@@ -278,7 +282,7 @@ class SocketCall:
         """Read a message. Raises SocketClosed."""
         received: WSMessage = await (await self.connect()).receive()
         if received.type is WSMsgType.CLOSE and received.data == WSCloseCode.POLICY_VIOLATION:
-            raise SocketClosed(grpc.StatusCode[str(received.extra).partition(":")[0]])
+            raise SocketClosed(str(received.extra))
         return received.data if received.type is WSMsgType.BINARY else None
 
     def cancel(self) -> None:
@@ -350,17 +354,17 @@ class ManualStream:
 
 @asynccontextmanager
 async def manual_streams(
-    address: PeerAddress, secrets: Authenticator | None = None
+    address: PeerAddress, secrets: Authenticator | None = None, *, as_tethers: bool = False
 ) -> AsyncIterator[Callable[[Kind, Hello], ManualStream]]:
-    """Create streams of any kind to an address."""
+    """Create streams of any kind to an address: WebSockets, or the gRPC streams with which nodes begin."""
     async with grpc.aio.insecure_channel(address.grpc) as channel, ClientSession() as client:
 
         def caller(kind: Kind, hello: Hello) -> ManualStream:
             return ManualStream(MessageCall(open_call(kind), kind), kind, hello, secrets or authenticator())
 
         def open_call(kind: Kind) -> Any:
-            if kind is RaftFrame:
-                return SocketCall(client, address.http)
+            if kind is RaftFrame or not as_tethers:
+                return SocketCall(client, address.http, kind)
             return call_peer(channel, PeerMethod.EXCHANGE if kind is Frame else PeerMethod.HEARTBEATS)
 
         yield caller
@@ -370,7 +374,7 @@ async def hello_status(
     address: PeerAddress, hello: Hello, kind: Kind = Frame, secrets: Authenticator | None = None
 ) -> grpc.StatusCode:
     """The peer's reaction to a hello; OK if it accepts it."""
-    async with manual_streams(address, secrets) as caller:
+    async with manual_streams(address, secrets, as_tethers=True) as caller:
         return await caller(kind, hello).send_hello()
 
 

@@ -18,10 +18,7 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
     chunk = choices.message(SnapshotChunk)
     if choices.byte() % 4:
         chunk.view = installation.view or 1
-    for row in chunk.rows:
-        if choices.byte() % 4:
-            row.key = row_key(GROUP, row.key)
-    if chunk.HasField("changes") and choices.byte() % 4:
+    if choices.byte() % 4:
         changes = choices.message(RowChanges)
         for keys in (changes.keys, changes.deleted_keys, changes.deleted_starts, changes.deleted_ends):
             keys[:] = [row_key(GROUP, key) if choices.byte() % 8 else key for key in keys]
@@ -33,9 +30,7 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
         chunk.table_part = TablePart(offset, *counts, *ends, row_key(GROUP, b""), chunk.table_part).encode()
     if choices.byte() % 4:
         payload = choices.octets() if choices.byte() % 2 else choices.message(GroupState).SerializeToString()
-        chunk.state = (
-            b"" if installation.view and not (installation.is_live and chunk.is_last) else add_checksum(payload)
-        )
+        chunk.state = b"" if installation.view and not chunk.is_last else add_checksum(payload)
     if choices.byte() % 8:
         chunk.checksum = checksum_of(chunk, installation.after_checksum)
     return chunk

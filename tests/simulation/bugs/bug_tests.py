@@ -33,8 +33,6 @@ RAFT_SCENARIOS = {
 """By planted bug: a file in tests/unit/raft/scenarios that detects it, and what is printed there only with the bug."""
 
 COPY_VIOLATIONS = {
-    "copy_needs_one_view": "begins again: view closed",
-    "log_cut_under_a_copy": "begins again: the leader no longer had the log",
     "writers_resumed_late": "failed in a healthy cluster",
 }
 """By planted bug: a pattern of the first violation in a seed with a slow copy."""

@@ -31,7 +31,7 @@ LOG_ROWS_MAX = 1_000_000
 
 
 def snapshots_without(kind: Kind) -> AbstractContextManager[None]:
-    """The walk skips this kind. Dropping its rows afterwards would leave empty chunks, which targets refuse."""
+    """The walk skips this kind."""
 
     def make(original: Any) -> Any:
         def begin(self: SnapshotRows, **arguments: Any) -> None:

@@ -330,7 +330,6 @@ class SimulatedTransport:
             raise SessionEnded("the peer can't be reached")
         if not source.accepts(self._hello(peer_id)):
             raise SessionEnded("the peer rejects this node")
-        request.accepts_changes &= self.gets_live_copies_from(source)
         stream = self._peer_network.open_stream(self, source, request)
         stream.begin()
         try:
@@ -339,10 +338,6 @@ class SimulatedTransport:
         finally:
             self._peer_network.streams.pop(stream.number, None)
             stream.sever((0.0, NOTICE_S_MAX))
-
-    def gets_live_copies_from(self, source: "SimulatedTransport") -> bool:
-        """Always, unless a planted bug says otherwise."""
-        return True
 
     def unreachable(self) -> dict[str, Unreachable]:
         """Always empty: only reports use it."""

@@ -6,7 +6,15 @@ from dataclasses import dataclass
 import grpc
 import pytest
 from support.memory_engine import MemoryEngine
-from support.network_peers import UNUSED_ADDRESS, connect_all, exchange_heartbeats, manual_streams, peers, start
+from support.network_peers import (
+    UNUSED_ADDRESS,
+    SocketClosed,
+    connect_all,
+    exchange_heartbeats,
+    manual_streams,
+    peers,
+    start,
+)
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello
@@ -77,7 +85,7 @@ async def test_a_process_on_an_old_disk_is_refused(name: str, other_restarts: bo
 @pytest.mark.parametrize("kind", [Frame, Heartbeat])
 async def test_the_refusal_contains_the_reported_position(kind: type[Frame] | type[Heartbeat]) -> None:
     """Then the stream ends with PERMISSION_DENIED and a reason."""
-    async with peers("b") as (b,), manual_streams(b.address) as caller:
+    async with peers("b") as (b,), manual_streams(b.address, as_tethers=True) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})
         b.engines.record("a", ReportedPosition.of_own_engine("a", 1, 0, at(10)))
         hello = Hello(cluster_id="c1", node_id="a", generation=2, target_node_id="b")
@@ -128,6 +136,6 @@ async def test_a_heartbeat_with_a_wrong_position_is_not_recorded(wrong: Heartbea
         stream = caller(Heartbeat, Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b"))
         assert await stream.send_hello() is grpc.StatusCode.OK
         await stream.call.write(wrong)
-        with pytest.raises(grpc.aio.AioRpcError, match=reason):
+        with pytest.raises(SocketClosed, match=reason):
             await stream.call.read()
         assert b.engines.get("a") is None

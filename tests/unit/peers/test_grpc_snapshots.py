@@ -11,7 +11,7 @@ from support.network_peers import UNUSED_ADDRESS, Peer, connect_all, peers
 from support.polling import poll_until
 from support.refused_streams import RefusedWhenCancelled
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello, SnapshotChunk, SnapshotRequest, StoredRow
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello, SnapshotChunk, SnapshotRequest
 from ringhold.node.peers import grpc_snapshots
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
 from ringhold.node.peers.streams import NoHello
@@ -38,7 +38,7 @@ class FakeSnapshots:
         try:
             for number in range(1, self.count + 1):
                 self.made = number
-                yield SnapshotChunk(view=number, rows=[StoredRow(key=b"k", value=bytes(self.size))])
+                yield SnapshotChunk(view=number, changes=bytes(self.size))
             if self.error is not None:
                 raise self.error
         finally:
@@ -57,9 +57,9 @@ async def test_a_peer_receives_the_requested_chunks_in_order() -> None:
         connect_all(a, b)
         snapshots = FakeSnapshots(20)
         b.snapshots.server = snapshots
-        assert await views_of(a, "b", SnapshotRequest(group=7, view=3, after_key=b"x")) == list(range(1, 21))
+        assert await views_of(a, "b", SnapshotRequest(group=7, view=3, after_checksum=9)) == list(range(1, 21))
         ((peer_id, request),) = snapshots.requests
-        assert (peer_id, request.group, request.view, request.after_key) == ("a", 7, 3, b"x")
+        assert (peer_id, request.group, request.view, request.after_checksum) == ("a", 7, 3, 9)
         assert snapshots.closed == 1
 
 
@@ -94,9 +94,7 @@ async def test_snapshots_are_sent_to_members_only() -> None:
         call = call_peer(channel, PeerMethod.SNAPSHOT)
         await authenticator().open_stream(call, "Snapshot", HELLO)
         await call.write(SnapshotRequest().SerializeToString())
-        assert (
-            await call.read() == SnapshotChunk(view=1, rows=[StoredRow(key=b"k", value=bytes(10))]).SerializeToString()
-        )
+        assert await call.read() == SnapshotChunk(view=1, changes=bytes(10)).SerializeToString()
 
 
 async def test_a_snapshot_from_an_unreachable_node_fails_at_once() -> None:

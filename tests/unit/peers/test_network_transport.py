@@ -34,7 +34,13 @@ from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers import network_transport, raft_websocket
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer, peer_service
-from ringhold.node.peers.raft_websocket import FRAME_BYTES_MAX, RAFT_PATH, frame_bytes_max_for, raft_route
+from ringhold.node.peers.raft_websocket import (
+    FRAME_BYTES_MAX,
+    RAFT_PATH,
+    RaftWebSocket,
+    frame_bytes_max_for,
+    raft_route,
+)
 from ringhold.node.peers.streams import AcceptedStream
 from ringhold.node.peers.transport import PeerAddress, SessionEnded
 from ringhold.node.raft.validation import InvalidMessage
@@ -187,14 +193,22 @@ class UnstableNode:
         while kind is not self._ending and isinstance(await stream.read(), bytes):
             pass
 
+    async def accept_websocket(self, socket: RaftWebSocket) -> None:
+        await self.accept(socket, {each.__name__: each for each in KINDS}.get(socket.kind, RaftFrame))
+
+
+async def hold_tether(stream: AcceptedStream, kind: Kind) -> None:
+    await answer_hello(stream, kind, "b")
+    await stream.read()
+
 
 @pytest.mark.parametrize("ending", KINDS)
 async def test_a_failed_stream_is_opened_again_alone(ending: Kind) -> None:
     """The other streams are not affected."""
     unstable, server = UnstableNode(ending), grpc.aio.server()
-    runner, http_address = await serve_http([raft_route(partial(unstable.accept, kind=RaftFrame))])
+    runner, http_address = await serve_http([raft_route(unstable.accept_websocket)])
     methods = {PeerMethod.EXCHANGE: Frame, PeerMethod.HEARTBEATS: Heartbeat}
-    service = peer_service({method: partial(unstable.accept, kind=kind) for method, kind in methods.items()})
+    service = peer_service({method: partial(hold_tether, kind=kind) for method, kind in methods.items()})
     server.add_generic_rpc_handlers((service,))
     port = server.add_insecure_port("127.0.0.1:0")
     await server.start()
@@ -399,8 +413,7 @@ async def deliver(frame: Frame, sender: Peer, receiver: Peer) -> None:
 async def test_a_new_tether_replaces_the_earlier_one() -> None:
     """A faulty peer can't pile up calls."""
     hello = of_generation(1)
-    hello.prefers_websocket = True
-    async with peers("b") as (b,), manual_streams(b.address) as caller:
+    async with peers("b") as (b,), manual_streams(b.address, as_tethers=True) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})
         earlier, newer = caller(Frame, hello), caller(Frame, hello)
         assert await earlier.send_hello() is await newer.send_hello() is grpc.StatusCode.OK

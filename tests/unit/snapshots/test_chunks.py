@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from support.memory_engine import MemoryEngine
 from support.raft_replica import initial_configuration
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, StoredRow
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import (
@@ -17,7 +17,6 @@ from ringhold.node.snapshots.chunks import (
     batch_of,
     checksum_of,
     group_state_of,
-    make_chunk,
     validate_chunk,
 )
 from ringhold.node.storage import keyspace
@@ -37,13 +36,21 @@ ROWS: list[Row] = [
 ]
 
 
+def make_chunk(rows: Sequence[Row], before: int, *, state: bytes, is_last: bool) -> SnapshotChunk:
+    changes = RowChanges(keys=[key for key, _ in rows], values=[value for _, value in rows])
+    chunk = SnapshotChunk(view=7, state=state, changes=changes.SerializeToString(), is_last=is_last)
+    chunk.checksum = checksum_of(chunk, before)
+    return chunk
+
+
 def chain(rows: Sequence[Row], cuts: set[int]) -> list[SnapshotChunk]:
     """The rows in chunks, with a new chunk at each of these positions."""
     starts = [0, *sorted(split for split in cuts if 0 < split < len(rows))]
     sent: list[SnapshotChunk] = []
     before = 0
     for start, end in zip(starts, [*starts[1:], len(rows)], strict=True):
-        chunk = make_chunk(7, rows[start:end], before, state=b"" if start else STATE, is_last=end == len(rows))
+        is_last = end == len(rows)
+        chunk = make_chunk(rows[start:end], before, state=STATE if is_last or not start else b"", is_last=is_last)
         sent.append(chunk)
         before = chunk.checksum
     return sent
@@ -56,7 +63,7 @@ def received_rows(given: Sequence[SnapshotChunk]) -> list[Row]:
     for chunk in given:
         validate_chunk(chunk, view, before)
         view, before = chunk.view, chunk.checksum
-        rows += batch_of(chunk, GROUP, rows[-1][0] if rows else b"").changes.items()
+        rows += batch_of(chunk, GROUP).changes.items()
     return rows
 
 
@@ -66,13 +73,9 @@ def engine_of(rows: Sequence[Row]) -> MemoryEngine:
     return engine
 
 
-def reader_of(engine: MemoryEngine, after: bytes = b"") -> SnapshotRows:
-    return SnapshotRows(group=GROUP, reader=engine, after_key=after)
-
-
-def split(engine: MemoryEngine, after: bytes = b"") -> list[list[Row]]:
-    """All rows after a key, in the parts that `SnapshotRows` makes."""
-    rows, pieces = reader_of(engine, after), []
+def split(engine: MemoryEngine) -> list[list[Row]]:
+    """All rows, in the parts that `SnapshotRows` makes."""
+    rows, pieces = SnapshotRows(group=GROUP, reader=engine), []
     while not rows.is_at_end:
         pieces.append(rows.next_rows())
     return pieces
@@ -96,16 +99,7 @@ Change = Callable[[list[SnapshotChunk]], None]
 
 
 def damage_value(sent: list[SnapshotChunk]) -> None:
-    sent[1].rows[0].value += b"x"
-
-
-def damage_key(sent: list[SnapshotChunk]) -> None:
-    sent[1].rows[0].key += b"x"
-
-
-def move_a_byte(sent: list[SnapshotChunk]) -> None:
-    row = sent[0].rows[0]
-    row.key, row.value = row.key + row.value[:1], row.value[1:]
+    sent[1].changes = sent[1].changes[:-1] + b"?"
 
 
 def damage_state(sent: list[SnapshotChunk]) -> None:
@@ -142,8 +136,6 @@ def without_view(sent: list[SnapshotChunk]) -> None:
 
 CHANGES: list[Change] = [
     damage_value,
-    damage_key,
-    move_a_byte,
     damage_state,
     lose_one,
     lose_the_first,
@@ -165,8 +157,6 @@ def test_an_invalid_chunk_is_rejected() -> None:
 
 
 FOREIGN_ROWS: list[list[Row]] = [
-    [ROWS[1], ROWS[0]],
-    [ROWS[0], ROWS[0]],
     [(keyspace.row_key(GROUP + 1, b"a"), add_checksum(b""))],
     [(keyspace.log_key(GROUP, 1), add_checksum(b""))],
     [(keyspace.vote_key(GROUP), add_checksum(b""))],
@@ -178,12 +168,9 @@ FOREIGN_ROWS: list[list[Row]] = [
 
 
 def test_rows_of_other_groups_and_kinds_are_rejected() -> None:
-    """A sender with valid checksums can still only write rows of the group, each once and in order."""
+    """A sender with valid checksums can still only write rows of the group."""
     for rows in FOREIGN_ROWS:
-        chunk = SnapshotChunk(
-            view=7, state=STATE, rows=[StoredRow(key=key, value=value) for key, value in rows], is_last=True
-        )
-        chunk.checksum = checksum_of(chunk, 0)
+        chunk = make_chunk(rows, 0, state=STATE, is_last=True)
         with pytest.raises(InvalidChunk):
             received_rows([chunk])
 
@@ -192,17 +179,17 @@ def test_changes_outside_of_the_group_are_rejected() -> None:
     """Neither a row, nor a deleted key, nor a deleted range may reach beyond it. Keys and values come in pairs."""
     start, end = keyspace.kind_range(keyspace.Kind.ROW, GROUP)
     invalid = [RowChanges(keys=[start]), RowChanges(deleted_starts=[start], deleted_ends=[end + b"a"])]
-    for ((key, value),) in FOREIGN_ROWS[2:]:
+    for ((key, value),) in FOREIGN_ROWS:
         invalid += [RowChanges(keys=[key], values=[value]), RowChanges(deleted_keys=[key])]
         invalid.append(RowChanges(deleted_starts=[key], deleted_ends=[key + b"a"]))
     for encoded in [b"\xff", *(changes.SerializeToString() for changes in invalid)]:
         with pytest.raises(InvalidChunk):
-            batch_of(SnapshotChunk(changes=encoded), GROUP, b"")
+            batch_of(SnapshotChunk(changes=encoded), GROUP)
 
 
-def test_an_empty_chunk_is_rejected() -> None:
-    """Only the last chunk may have no rows. Otherwise a stream could continue without progress."""
-    chunk = make_chunk(7, [], 0, state=STATE)
+def test_a_chunk_without_changes_is_rejected() -> None:
+    chunk = make_chunk([], 0, state=STATE, is_last=False)
+    chunk.ClearField("changes")
     with pytest.raises(InvalidChunk):
         received_rows([chunk])
 
@@ -214,16 +201,15 @@ def test_a_damaged_state_is_rejected() -> None:
     payloads = (b"\xff", *(each.SerializeToString() for each in (without_members, full, ahead)))
     for state in (STATE[:-1] + b"?", *map(add_checksum, payloads)):
         with pytest.raises(InvalidChunk):
-            group_state_of(make_chunk(7, [], 0, state=state, is_last=True))
+            group_state_of(make_chunk([], 0, state=state, is_last=True))
 
 
 @pytest.mark.long
 @given(
     sizes=st.lists(st.sampled_from([0, 1, 100, 5_000, 40_000, 70_000, 200_000]), max_size=30),
-    data=st.data(),
 )
-def test_chunks_have_a_limited_size_and_can_resume_after_any_row(sizes: list[int], data: st.DataObject) -> None:
-    """A chunk ends with the row that fills it. Reading can start after any key."""
+def test_chunks_have_a_limited_size(sizes: list[int]) -> None:
+    """A chunk ends with the row that fills it."""
     rows = [(keyspace.row_key(GROUP, b"%04d" % number), add_checksum(bytes(size))) for number, size in enumerate(sizes)]
     rows += [(keyspace.row_key(GROUP + 1, b"other"), add_checksum(b""))]
     engine = engine_of(rows)
@@ -233,9 +219,6 @@ def test_chunks_have_a_limited_size_and_can_resume_after_any_row(sizes: list[int
         size = sum(len(key) + len(value) for key, value in piece[:-1])
         assert size < chunks.CHUNK_BYTES_MAX
         assert len(piece) <= chunks.CHUNK_ROWS_MAX
-    if sizes:
-        at = data.draw(st.integers(0, len(sizes) - 1))
-        assert [row for piece in split(engine, rows[at][0]) for row in piece] == rows[at + 1 : -1]
 
 
 def test_a_snapshot_contains_every_kind_of_rows() -> None:
@@ -243,8 +226,6 @@ def test_a_snapshot_contains_every_kind_of_rows() -> None:
     others = [(keyspace.log_key(GROUP, 1), b"l"), (keyspace.vote_key(GROUP), b"v"), (keyspace.state_key(GROUP), b"s")]
     engine = engine_of([*ROWS, *others])
     assert [row for piece in split(engine) for row in piece] == ROWS
-    for at, (key, _) in enumerate(ROWS):
-        assert [row for piece in split(engine, key) for row in piece] == ROWS[at + 1 :]
 
 
 def test_a_damaged_row_is_not_sent() -> None:

@@ -17,7 +17,7 @@ from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.replication import GroupsConfig
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.snapshots import chunks, source
-from ringhold.node.snapshots.source import VIEW_KEEP_S, SnapshotSource
+from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
 
 FULL_DISK, EMPTY_DISK = DiskSpace(0, 10**9), DiskSpace(10**9, 10**9)
@@ -43,10 +43,10 @@ async def refusal_of(stream: Chunks) -> SnapshotRefusal:
 def request_snapshot(
     sender: SnapshotSource, peer_id: str = "n3", group: int = 1, after: SnapshotChunk | None = None
 ) -> Chunks:
-    """Start a new stream, or resume one after a chunk, as a target of version 0.3.0 does."""
+    """Start a new stream, or resume one after a chunk."""
     request = SnapshotRequest(group=group)
     if after is not None:
-        request.view, request.after_checksum, request.after_key = after.view, after.checksum, after.rows[-1].key
+        request.view, request.after_checksum = after.view, after.checksum
     return sender.serve_snapshot(peer_id, request)
 
 
@@ -104,7 +104,7 @@ async def test_the_number_of_snapshots_sent_at_once_is_limited(monkeypatch: pyte
             assert await refusal_of(one) is SnapshotRefusal.VIEW_CLOSED
         assert [chunk.is_last async for chunk in two][-1]
         async with aclosing(request_snapshot(sender, group=3)) as three:
-            assert (await anext(three)).rows
+            assert (await anext(three)).changes
 
 
 @pytest.mark.long
@@ -132,25 +132,26 @@ async def test_groups_are_installed_one_after_the_other() -> None:
 @pytest.mark.long
 @virtual_time
 async def test_a_broken_stream_can_be_resumed_for_a_while(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only by the same node for the same group. Then the view is closed."""
+    """Only by the same node for the same group. Then the transfer is closed."""
     monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 100)
     async with groups_cluster(1) as nodes:
         await fill(nodes, 1, count=10)
+        monkeypatch.setattr(source, "COPY_KEEP_S", keep_s := 10.0)
         sender = nodes["n1"].source
         stream = request_snapshot(sender)
         first = await anext(stream)
         await stream.aclose()
-        await pass_time(VIEW_KEEP_S - 1)
+        await pass_time(keep_s - 1)
         assert sender.open_copies == 1
         assert await refusal_of(request_snapshot(sender, "n2", after=first)) is SnapshotRefusal.VIEW_CLOSED
         assert await refusal_of(request_snapshot(sender, group=2, after=first)) is SnapshotRefusal.VIEW_CLOSED
         stream = request_snapshot(sender, after=first)
         second = await anext(stream)
         chunks.validate_chunk(second, first.view, first.checksum)
-        await pass_time(VIEW_KEEP_S + 1)
+        await pass_time(keep_s + 1)
         assert sender.open_copies == 1
         await stream.aclose()
-        await pass_time(VIEW_KEEP_S + 2)
+        await pass_time(keep_s + 2)
         assert sender.open_copies == 0
         assert await refusal_of(request_snapshot(sender, after=second)) is SnapshotRefusal.VIEW_CLOSED
 
@@ -166,24 +167,6 @@ async def test_only_a_healthy_replica_is_sent() -> None:
         sender.close()
         assert await refusal_of(request_snapshot(sender)) is SnapshotRefusal.BUSY
         await eventually(lambda: True)
-
-
-@virtual_time
-async def test_a_view_that_the_engine_closed_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The receiver gets VIEW_GONE and must start again."""
-    monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 100)
-    async with groups_cluster(1) as nodes:
-        await fill(nodes, 1, count=10)
-        sender = nodes["n1"].source
-        stream = request_snapshot(sender)
-        await anext(stream)
-        (served,) = sender._copies.values()
-        served.copy._view.close()
-        with pytest.raises(SnapshotRefused) as caught:
-            async for _ in stream:
-                pass
-        assert caught.value.refusal is SnapshotRefusal.VIEW_CLOSED
-        assert sender.open_copies == 0
 
 
 @pytest.mark.long

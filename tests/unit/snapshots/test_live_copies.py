@@ -99,7 +99,6 @@ class Scene:
         self.counts = nodes["n3"].installer.counts
         self.chunk_s = 0.0
         self.is_broken = False
-        self.is_source_old = False
         self.write_interval_s = 0.1
         self.slowest_write_s = 0.0
         self._numbers = count()
@@ -107,7 +106,6 @@ class Scene:
         nodes["n3"].installer._fetch = self.fetch
 
     async def fetch(self, source, request):
-        request.accepts_changes &= not self.is_source_old
         async with aclosing(self._fetch(source, request)) as stream:
             async for chunk in stream:
                 await pass_time(self.chunk_s)
@@ -258,18 +256,6 @@ async def test_an_aborted_copy_gives_its_space_back():
         await eventually(lambda: not scene.counts.running)
         assert (rows_of(scene.nodes["n3"].engine), reserve.reserved_bytes) == ([], 0)
         reserve.update(DiskSpace(10**9, 10**9), 0)
-
-
-@virtual_time
-async def test_a_source_that_knows_no_live_copies_sends_a_view():
-    """The target resumes that, too."""
-    async with copying() as scene:
-        scene.is_source_old = True
-        await scene.begin()
-        assert not scene.counts.running[1].is_live
-        scene.is_broken = True
-        await pass_time(2)
-        scene.is_broken = False
 
 
 @pytest.mark.parametrize("sizes", [[400], [0, 400]], ids=["large", "small, then large"])

@@ -104,7 +104,7 @@ PART = TablePart(0, 1, 9, 3, False, False, row_key(1, b"a"), b"content")
 )
 def test_a_wrong_part_is_refused(encoded, engine, reason):
     """Also with the right checksum, which covers the part."""
-    installation = Installation(1, "n1", 0, table_engine=engine, view=1, is_live=True)
+    installation = Installation(1, "n1", 0, table_engine=engine, view=1)
     chunk = SnapshotChunk(view=1, changes=b"", table_part=encoded)
     chunk.checksum = checksum_of(chunk, 0)
     with pytest.raises(InvalidChunk, match=reason):

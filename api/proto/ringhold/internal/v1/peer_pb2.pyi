@@ -304,11 +304,10 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
+    __slots__ = ("group", "replica_id", "view", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
-    AFTER_KEY_FIELD_NUMBER: _ClassVar[int]
     AFTER_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
     IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
@@ -317,19 +316,17 @@ class SnapshotRequest(_message.Message):
     group: int
     replica_id: int
     view: int
-    after_key: bytes
     after_checksum: int
     accepts_changes: bool
     is_release: bool
     is_repair_only: bool
     table_engine: str
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
+    __slots__ = ("view", "state", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
     VIEW_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
-    ROWS_FIELD_NUMBER: _ClassVar[int]
     IS_LAST_FIELD_NUMBER: _ClassVar[int]
     CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
@@ -341,7 +338,6 @@ class SnapshotChunk(_message.Message):
     FILE_SHARE_FIELD_NUMBER: _ClassVar[int]
     view: int
     state: bytes
-    rows: _containers.RepeatedCompositeFieldContainer[StoredRow]
     is_last: bool
     checksum: int
     changes: bytes
@@ -351,7 +347,7 @@ class SnapshotChunk(_message.Message):
     is_outrun: bool
     table_part: bytes
     file_share: FileShare
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., table_part: _Optional[bytes] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., table_part: _Optional[bytes] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
 
 class FileShare(_message.Message):
     __slots__ = ("engine", "bytes")
@@ -374,14 +370,6 @@ class RowChanges(_message.Message):
     deleted_starts: _containers.RepeatedScalarFieldContainer[bytes]
     deleted_ends: _containers.RepeatedScalarFieldContainer[bytes]
     def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deleted_keys: _Optional[_Iterable[bytes]] = ..., deleted_starts: _Optional[_Iterable[bytes]] = ..., deleted_ends: _Optional[_Iterable[bytes]] = ...) -> None: ...
-
-class StoredRow(_message.Message):
-    __slots__ = ("key", "value")
-    KEY_FIELD_NUMBER: _ClassVar[int]
-    VALUE_FIELD_NUMBER: _ClassVar[int]
-    key: bytes
-    value: bytes
-    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Request(_message.Message):
     __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "padding", "snapshot_advice", "digest")
