@@ -107,7 +107,7 @@ class Reason(StrEnum):
     BAD_WATCH_TOKEN = "BAD_WATCH_TOKEN"  # noqa: S105
     """The watch token is damaged, or belongs to another selection or cluster; start a new watch."""
     TOO_MANY_EXAMINED = "TOO_MANY_EXAMINED"
-    """A node of an earlier release has found too few entries that meet the further conditions; upgrade it."""
+    """No supported release sends it."""
     REQUEST_ID_REUSED = "REQUEST_ID_REUSED"
     """The request ID was used for another mutation, and this one was not applied; give each mutation its own ID."""
     REQUEST_ABORTED = "REQUEST_ABORTED"
@@ -123,7 +123,7 @@ class Reason(StrEnum):
     TRANSACTION_CONFLICT = "TRANSACTION_CONFLICT"
     """All `runs` conflicted and none committed, but any write outside `txn` ran each time; retry, or read less."""
     CROSS_PARTITION = "CROSS_PARTITION"
-    """The keys of a transaction are in several partitions, which is not enabled; run `ringhold cluster upgrade`."""
+    """No supported release sends it."""
     DUPLICATE_VALUE = "DUPLICATE_VALUE"
     """Another record has the value in the unique `index`, and nothing was changed; choose another value."""
     CONDITION_NOT_MET = "CONDITION_NOT_MET"

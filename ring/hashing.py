@@ -43,11 +43,6 @@ def partition_of(key: bytes, partitions: int) -> int:
     return xxh3_64_intdigest(hashed_part(key) if b"{" in key else key) >> (HASH_BITS + 1 - partitions.bit_length())
 
 
-def partition_of_whole_key(key: bytes, partitions: int) -> int:
-    """The partition of a key in release 0.1.0 with storage format 1, which has no hash tags."""
-    return xxh3_64_intdigest(key) >> (HASH_BITS + 1 - partitions.bit_length())
-
-
 def check_partition_count(partitions: int) -> None:
     """Raises ValueError unless `partitions` is a power of two from 1 to `PARTITIONS_MAX`."""
     if not 1 <= partitions <= PARTITIONS_MAX or partitions & (partitions - 1):

@@ -84,7 +84,7 @@ backup:
   verifySchedule: "17 15 * * 0" # reads the newest backup and its parents; "" for never
   keep: 14 # backups
   incremental: true
-  follow: # a continuous backup into the same destination; it needs feature level 3
+  follow: # a continuous backup into the same destination
     enabled: false
     every: 10s # the interval between restore points
     extraArgs: [] # flags for `ringhold backup follow`, such as [--lag-max=30m]

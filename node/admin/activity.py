@@ -11,7 +11,6 @@ from heapq import nlargest
 
 from google.protobuf.message import DecodeError
 
-from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import KeyLoad, Reply, Request
 from ...api.proto.ringhold.v1.cluster_pb2 import (
     ActivityRequest,
@@ -166,9 +165,8 @@ class ActivityCollector:
         try:
             reply = await self._router.request(node.id, SYSTEM_GROUP, Request(activity_limit=limit), timeout_s)
             report = ActivityResponse.FromString(reply.activity)
-        except (*PEER_ERRORS, DecodeError) as error:
-            is_outdated = isinstance(error, RingholdError) and error.reason == "UNKNOWN_REQUEST"
-            return SilentNode(name=node.name, is_outdated=is_outdated)
+        except (*PEER_ERRORS, DecodeError):
+            return SilentNode(name=node.name)
         longest = max(len(report.slow_requests), len(report.hot_keys), len(report.heavy_callers))
         if [each.name for each in report.nodes] != [node.name] or longest > 2 * limit:  # a malformed report
             return SilentNode(name=node.name)

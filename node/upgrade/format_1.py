@@ -13,9 +13,10 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorP
 from google.protobuf.descriptor_pool import DescriptorPool
 from google.protobuf.message import DecodeError
 from google.protobuf.message_factory import GetMessageClass
+from xxhash import xxh3_64_intdigest
 
 from ...ring.changes import TopologyChange
-from ...ring.hashing import partition_of_whole_key
+from ...ring.hashing import HASH_BITS
 from ...ring.topology import NodeRecord, Topology
 from ..statemachine.encoding import IndexEntry, StoredRecord
 from ..storage.checksums import Damaged, verify_checksum
@@ -93,7 +94,7 @@ def old_partition_of(key: bytes, partitions: int) -> int:
     >>> old_partition_of(b"Europe/Paris", 64), old_partition_of(b"{Europe/Paris}", 64) == 22
     (22, False)
     """
-    return partition_of_whole_key(key, partitions)
+    return xxh3_64_intdigest(key) >> (HASH_BITS + 1 - partitions.bit_length())
 
 
 def old_record_bytes(key: bytes, record: StoredRecord) -> int:

@@ -113,7 +113,7 @@ def test_each_delay_is_blamed_on_its_stage() -> None:
 
 @pytest.mark.exhaustive
 def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
-    """Among cold keys in a fixed cycle. Keys need the right to read, and a node of an earlier release is named."""
+    """Among cold keys in a fixed cycle. Keys need the right to read, and a node that fails is named."""
 
     async def script(cluster: ScriptedCluster) -> None:
         fronts = [Front(machine) for machine in cluster.leader_first()]
@@ -136,7 +136,7 @@ def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
         assert [(each.operations, each.errors, sum(each.latency_counts)) for each in found.nodes] == [
             (2_000, 0, 2_000)
         ] * 2
-        assert [(each.name, each.is_outdated) for each in found.silent_nodes] == [(fronts[2].machine.name, True)]
+        assert [each.name for each in found.silent_nodes] == [fronts[2].machine.name]
         assert (len(found.slow_requests), sum(each.slow_requests for each in found.nodes)) == (LIMIT_MAX, LIMIT_MAX + 5)
         hot, next_one = found.hot_keys[:2]
         assert (hot.key, hot.reads_per_s, hot.writes_per_s) == (b"hot", pytest.approx(500, rel=0.3), 0)

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 from simulation.workloads.workload import WorkloadSettings
 from simulation.world.healing_cluster import HEAL_AFTER_S, LONG_ENOUGH_S, HealingCluster, run
-from simulation.world.loop import holds_within
 from simulation.world.machines import DISK_RESERVE_BYTES
 from simulation.world.simulator import Simulator, run_scenario
 from support.virtual_time import pass_time
@@ -293,31 +292,5 @@ def test_a_scale_down_waits_for_a_vacated_node_that_it_needs() -> None:
         await cluster.wait_until_settled()
         assert (cluster.state("n2"), cluster.state("n4")) == (NodeState.REMOVED, NodeState.REMOVED)
         await cluster.check_records(16, "n1")
-
-    run(scenario, 4)
-
-
-@pytest.mark.exhaustive
-def test_a_cluster_of_an_earlier_release_heals_after_its_upgrade_and_one_command() -> None:
-    """Below feature level 3 the command is refused."""
-
-    async def scenario(cluster: HealingCluster) -> None:
-        releases = cluster.machines[0].environment.releases
-        releases.choose = lambda _: 2
-        await cluster.start()
-        releases.choose = lambda _: FEATURE_LEVEL
-        for machine in cluster.machines:
-            await machine.stop()
-            machine.boot()
-        await cluster.simulator.wait_until_healthy()
-        with pytest.raises(RingholdError, match="needs feature level 3"):
-            await cluster.change(heal_after_s=HEAL_AFTER_S)
-        await cluster.change(raise_feature_level=True)
-        assert (await cluster.status()).healing.after_s == 0
-        await cluster.change(heal_after_s=HEAL_AFTER_S)
-        cluster.kill("n4")
-        await cluster.wait_until_healed("n4")
-        await cluster.change(decommission="n4")
-        assert await holds_within(10, lambda: cluster.state("n4") is NodeState.REMOVED)
 
     run(scenario, 4)

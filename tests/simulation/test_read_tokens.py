@@ -8,13 +8,11 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
-from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
+from ringhold.api.errors import AccessDenied, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.statemachine import range_checks
-from ringhold.node.statemachine.levels import check_enabled
 from ringhold.node.transactions import observers
-from ringhold.node.transactions.requests import ranges_operation
 from ringhold.ring.access import Permissions, Right
 
 PREFIX = b"t/{ann}/"
@@ -109,5 +107,3 @@ async def test_invalid_queries_and_tokens_are_refused():
             with pytest.raises(InvalidRequest) as refused:
                 await node.gateway.transact(request, soon(node))
             assert refused.value.reason == reason
-        with pytest.raises(Unsupported, match="needs feature level 4"):
-            check_enabled(ranges_operation(comparing(token).when[0], node.settings.limits), 3)

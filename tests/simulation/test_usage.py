@@ -12,7 +12,7 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.client._core.usage import PrefixUsage, prefix_usage_of
-from ringhold.api.errors import AccessDenied, Incomplete, InvalidRequest, Overloaded, Unsupported
+from ringhold.api.errors import AccessDenied, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest
 from ringhold.node.usage import counting, pages, service, tree
@@ -163,7 +163,7 @@ async def test_a_count_survives_a_node_and_is_an_error_without_a_partition():
 
 
 @virtual_time
-async def test_invalid_trees_and_leaders_of_earlier_releases_give_clear_errors():
+async def test_invalid_trees_give_clear_errors():
     async with cluster() as made:
         for fields in (
             {"depth": 9},
@@ -176,6 +176,3 @@ async def test_invalid_trees_and_leaders_of_earlier_releases_give_clear_errors()
         ):
             with pytest.raises(InvalidRequest):
                 await counted(made.node(0), **fields)
-        del made.node(1).peer_service.handlers["usage"]
-        with pytest.raises(Unsupported, match="earlier release"):
-            await counted(made.node(0))

@@ -109,14 +109,6 @@ class Aggregation:
                 raise invalid_aggregate(f"{str(measure.field)!r} is not a number, so it has no sum or average")
 
     @property
-    def operators_level(self) -> int:
-        return 0 if self.refuse_if is None else self.refuse_if.operators_level
-
-    @property
-    def has_named_zone(self) -> bool:
-        return any(each.stored.has_named_zone for each in (*self.group_by, *(each.field for each in self.measures)))
-
-    @property
     def has_clock_period(self) -> bool:
         fields = (*self.group_by, *(each.field for each in self.measures))
         return any(each.period and each.period.is_of_clock for each in fields)

@@ -15,7 +15,6 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from ....ring.feature_levels import EDITS_LEVEL, VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
@@ -97,13 +96,6 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
     @property
     def named_kind(self) -> EditKind:
         return PLAIN_KINDS.get(self.kind, self.kind)
-
-    @property
-    def needed_level(self) -> int:
-        """The feature level that its kind and the operators of its filter need."""
-        if self.kind is EditKind.REMOVE_WHERE:
-            return element_filter(self.operand.strip())[0].operators_level
-        return EDITS_LEVEL if self.kind in NAMED_KINDS else VALUES_LEVEL
 
     @property
     def label(self) -> str:
@@ -244,15 +236,6 @@ class ZoneBudget:
                 if len(self._names) > NAMED_ZONES_MAX or self._uses > ZONE_USES_MAX:
                     limits = f"{NAMED_ZONES_MAX} zones, and at most {ZONE_USES_MAX} times"
                     raise _invalid(f"a request names at most {limits}: give the times an offset")
-
-
-def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:
-    """Below VALUES_LEVEL, clears the fields that a gateway of 0.3.0 ignores, so that both log the same bytes (P3)."""
-    if feature_level < VALUES_LEVEL:
-        if sent.forms:  # clearing a field would make an absent message present
-            sent.ClearField("forms")
-        for edit in sent.fields[:EDITS_MAX]:
-            edit.ClearField("converting_operand")
 
 
 def _check_operand(edit: Edit, operand: bytes) -> None:

@@ -88,7 +88,7 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
 
 
 def is_converting(operand: bytes) -> bool:
-    """Whether an operand is in Extended JSON, which a leader below feature level 3 may not know."""
+    """Whether an operand is in Extended JSON."""
     return operand.startswith(b"{")
 
 

@@ -42,7 +42,7 @@ VARIANTS_OF_ASCII = "\u0130\u0131\u017f\u212a"
 
 
 class Dialect(Enum):
-    """A regex dialect. A pattern selects one by starting with its value, which version 0.4.0 skips as a comment."""
+    """A regex dialect. A pattern selects one by starting with its value, which has the form of a comment."""
 
     PYTHON = "(?#python)"
     PYTHON_ASCII = "(?#python-ascii)"

@@ -11,7 +11,6 @@ from itertools import chain, count
 from math import ceil
 from typing import TYPE_CHECKING, Self
 
-from ....ring.feature_levels import DESCENDING_LEVEL, LATEST_RULES_LEVEL, VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
 from .index_fields import IndexField, invalid_definition
 
@@ -19,8 +18,7 @@ if TYPE_CHECKING:
     from ..filters.parsing import Filter
 
 DEFINITIONS_MAX = 1_024
-FIRST_DEFINITIONS_MAX = 32
-"""The indexes of a cluster: from LATEST_RULES_LEVEL on, and before it."""
+"""The indexes of a cluster."""
 DEFINITION_BYTES = 512
 """A definition counts as one index per this many bytes, which bounds the catalog that every partition stores."""
 DEFINITIONS_PER_KEY_MAX = 32
@@ -33,12 +31,12 @@ FIRST_RULES = 1
 LATEST_RULES = 2
 """The versions of the rules of derivation. A definition keeps its version, or its stored entries would be wrong."""
 POSITION_RULES = 3
-"""The latest rules, except that a number in a path is also a position in an array. They need VALUES_LEVEL.
+"""The latest rules, except that a number in a path is also a position in an array.
 
-Only an index with such a path gets them, so that all others need no rebuild, and version 0.3.0 can restore them.
+Only an index with such a path gets them, so that all others need no rebuild.
 """
 SIGNED_RULES = 4
-"""POSITION_RULES, plus a leading "-" for a descending field or "+" for an ascending one. They need DESCENDING_LEVEL.
+"""POSITION_RULES, plus a leading "-" for a descending field or "+" for an ascending one.
 
 Under earlier rules the sign is part of the field's name. Only an index with a descending field gets these rules.
 """
@@ -121,14 +119,6 @@ class IndexDefinition:
     def of_one_field(self, place: int) -> Self:
         """An ascending index on all records that reads one field exactly as this index does."""
         return replace(self, prefix=b"", fields=(self.fields[place],), filter=None, descending=frozenset())
-
-    @property
-    def has_named_zone(self) -> bool:
-        return any(each is not None and each.has_named_zone for each in (*self.fields, self.filter))
-
-    @property
-    def operators_level(self) -> int:
-        return 0 if self.filter is None else self.filter.operators_level
 
     @property
     def needs_latest_rules(self) -> bool:
@@ -219,13 +209,6 @@ def signed_texts(fields: Iterable[IndexField], descending: Container[int]) -> tu
     return tuple(texts)
 
 
-def level_of_rules(rules: int) -> int:
-    """The feature level that rules after the first need."""
-    if rules == SIGNED_RULES:
-        return DESCENDING_LEVEL
-    return VALUES_LEVEL if rules == POSITION_RULES else LATEST_RULES_LEVEL
-
-
 def index_filter(text: str) -> "Filter | None":
     """Parses the filter of a partial index. None for an empty string or filter. Raises InvalidRequest."""
     if not text:
@@ -256,5 +239,5 @@ def why_outdated(definition: IndexDefinition) -> list[str]:
         if definition.may_share_arrays:
             reasons.append("combines the fields of different objects in one array")
     if definition.rules < POSITION_RULES and definition.has_positions:
-        reasons.append(f"reads no position in an array, which needs feature level {VALUES_LEVEL}")
+        reasons.append("reads no position in an array")
     return reasons

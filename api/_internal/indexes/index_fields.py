@@ -133,10 +133,6 @@ class IndexField:
         return any(step.earlier or step.default is not None for step in self.steps)
 
     @property
-    def has_named_zone(self) -> bool:
-        return self.zone is not None and self.zone.history is not None
-
-    @property
     def needs_latest_rules(self) -> bool:
         return self.has_substitutes or self.is_caseless or self.zone is not None or "\\" in self.path
 

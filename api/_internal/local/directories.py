@@ -100,7 +100,7 @@ def modified_ns(path: Path) -> int:
 
 
 def is_from_other_boot(report: dict[str, Any]) -> bool:
-    """Whether a node's report has another boot ID. False if either is unknown: nodes of 0.6.0 report none."""
+    """Whether a node's report has another boot ID. False if either is unknown."""
     return len({report.get("boot", ""), boot_id()} - {""}) > 1
 
 

@@ -1,7 +1,7 @@
 """The names of slots, which stand for the destinations of continuous backups."""
 
 UNNAMED_SLOT = "unnamed"
-"""Shared by all archivers of version 0.3.0, and by all archivers below feature level 4."""
+"""The slot of a restore point that names none, as all did below feature level 4."""
 
 SLOT_CHARACTERS_MAX = 200
 SLOT_RULE = f"the name of a slot has 1 to {SLOT_CHARACTERS_MAX} printable characters"

@@ -3,7 +3,6 @@
 from collections.abc import Iterable, Mapping
 from typing import Literal, TypeAlias
 
-from ....ring.feature_levels import LARGE_TRANSACTIONS_LEVEL
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
 
@@ -14,7 +13,7 @@ TRANSACTION_WRITES_MAX = 250
 TRANSACTION_OPERATIONS_MAX = TRANSACTION_READS_MAX + TRANSACTION_WRITES_MAX
 
 SMALL_TRANSACTION_OPERATIONS_MAX = 96
-"""The limit on reads and writes together below LARGE_TRANSACTIONS_LEVEL."""
+"""A gateway checks and proposes a transaction of this many reads and writes without a pause."""
 
 WRITE_LESS = "Split the work into several transactions, or use a batch if it need not be atomic"
 READ_LESS = "Split the work into several transactions, or use a plain get_many for reads that need not be atomic"
@@ -36,17 +35,6 @@ def check_operation_counts(*, reads: int, writes: int) -> None:
         raise too_many("reads and comparisons", reads, TRANSACTION_READS_MAX, READ_LESS)
     if writes > TRANSACTION_WRITES_MAX:
         raise too_many("writes", writes, TRANSACTION_WRITES_MAX)
-
-
-def is_size_enabled(operation_count: int, feature_level: int) -> bool:
-    return operation_count <= SMALL_TRANSACTION_OPERATIONS_MAX or feature_level >= LARGE_TRANSACTIONS_LEVEL
-
-
-def size_not_enabled(operation_count: int) -> InvalidRequest:
-    """The error for a size that needs a higher feature level. Applications catch InvalidRequest, not Unsupported."""
-    what = f"reads and writes below feature level {LARGE_TRANSACTIONS_LEVEL}"
-    advice = "Split the work, or upgrade all nodes and run `ringhold cluster upgrade`"
-    return too_many(what, operation_count, SMALL_TRANSACTION_OPERATIONS_MAX, advice)
 
 
 def too_many(what: str, count: int, limit: int, advice: str = WRITE_LESS) -> InvalidRequest:

@@ -351,7 +351,7 @@ class NodeCollector:
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
         age = "Time since the last complete scrub, or since the node's first start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
-        uncompared = "Replicas that their latest scrub could not fully compare with another; 0 below feature level 6."
+        uncompared = "Replicas that their latest scrub could not fully compare with another."
         yield gauge("ringhold_replicas_uncompared", uncompared, len(scrubber.uncompared))
         failing = "Longest time for which the comparison of one replica has kept failing."
         yield gauge("ringhold_replica_comparison_failing_seconds", failing, scrubber.comparison_failing_s)

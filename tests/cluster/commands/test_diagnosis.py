@@ -1,4 +1,4 @@
-"""`top`, `doctor cluster` and traces with real nodes, of which one runs release 0.1.0."""
+"""`top`, `doctor cluster` and traces with real nodes, of which one runs release 0.11.0."""
 
 import json
 import os
@@ -14,7 +14,7 @@ from secrets import token_hex
 import pytest
 from support.command_line import RunCommand, runner_for
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
-from support.releases import RELEASE_0_1
+from support.releases import RELEASE_0_11
 from support.span_receiver import SpanReceiver, span_receiver
 from support.terminal import on_terminal
 
@@ -39,8 +39,8 @@ def receiver() -> Iterator[SpanReceiver]:
 def nodes(receiver: SpanReceiver, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
     """For node-2 and node-3 every request is slow and traced. The last test stops node-3."""
     old, *new = processes = node_processes(tmp_path_factory.mktemp("mixed"), 3, ["--partitions", "8"])
-    RELEASE_0_1.unpack()
-    old.release = RELEASE_0_1
+    RELEASE_0_11.unpack()
+    old.release = RELEASE_0_11
     for node in new:
         node.arguments = [*node.arguments, "--slow-request-ms", "0.001"]
         node.environment = {
@@ -157,15 +157,15 @@ def test_variables_alone_trace_a_command(nodes, receiver: SpanReceiver) -> None:
 
 
 def test_top_shows_keys_as_text(nodes, ringhold: RunCommand) -> None:
-    """In each format, on a terminal and in the log. The node of the old release is named."""
+    """In each format, on a terminal and in the log."""
     key = "[red]\x1b[2J\n"
 
     def shows_all() -> bool:
         set_over_grpc(nodes[1], key, "")
         found = json.loads(ringhold("top", "--interval", "0.1", "--limit", "100", "-o", "json").out)
         return (
-            found["silent_nodes"] == [{"name": "node-1", "is_outdated": True}]
-            and [node["name"] for node in found["nodes"]] == ["node-2", "node-3"]
+            found["silent_nodes"] == []
+            and [node["name"] for node in found["nodes"]] == ["node-1", "node-2", "node-3"]
             and all(key in [each["key"] for each in found[name]] for name in ("hot_keys", "slow_requests"))
             and [each["caller"] for each in found["heavy_callers"]] == ["127.0.0.1"]
         )
@@ -201,7 +201,7 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert ended.code in (1, 2)
     assert (levels["ports", "node-2"], levels["certificate", "node-2"]) == ("ok", "ok")
     assert levels["engine", "node-2"] == "ok"
-    assert (levels["ports", "node-3"], levels["versions", ""], levels["activity", "node-1"]) == ("warning",) * 3
+    assert (levels["ports", "node-3"], levels["versions", ""]) == ("warning",) * 2
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
     # That healing is off is no warning, but comes with advice.
     assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")

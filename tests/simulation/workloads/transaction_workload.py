@@ -12,7 +12,6 @@ from itertools import count
 from typing import Any
 
 from ringhold import Compare, Get, Increment, InDoubt, KeyNotFound, Operation, Patch, RingholdError, Set
-from ringhold.api._internal.wire.transactions import is_size_enabled
 from ringhold.api.client._async.transact import AsyncTransaction
 from ringhold.api.client._async.transactions import validate_reads
 from ringhold.api.client._core.calls import Call
@@ -192,7 +191,7 @@ class ListClient(TransactionClient):
             await rng.choice([self.retry, self.resolve])(rng.choice(self._sent[-4:]))
 
     def _draw_reads(self, keys: Sequence[bytes], *, is_large: bool) -> list[bytes]:
-        if is_large and is_size_enabled(LARGE_READS, self._core.routing.feature_level):
+        if is_large:
             self._trace.count("large transaction")
             return self._rng.choices(keys, k=LARGE_READS)
         return self._rng.sample(keys, self._rng.randint(0, 2))

@@ -319,7 +319,7 @@ def test_too_few_copies_are_named_unless_they_are_wanted(nodes: str, risk: str) 
 
 @pytest.mark.parametrize(("blockers", "reason"), [({}, "CATCHING_UP"), ({"b": "disk full"}, "DISK_FULL")])
 def test_the_verdict_of_a_leader_counts(blockers: dict[str, str], reason: str) -> None:
-    """A follower that runs an earlier release says nothing about its own lag."""
+    """Even if the follower says nothing about its own lag."""
     report = report_of(Case(DEGRADED, blockers=blockers))
     report.descriptions["a"].led_groups[1].voters_behind["b"] = 7
     assert {each.reason for each in judge_health(report)[1]} == {"UNDER_REPLICATED", reason}

@@ -55,7 +55,6 @@ def voters(names: str) -> tuple[ReplicaDescriptor, ...]:
         (WAITING, FREE),
         (CHECKING, StopCost(is_contended=True)),
         (STOPPING, waits_for("c", may_be_whole_cluster=True)),
-        # Releases up to 0.7.0 stop like this.
         (answering(leadership_blockers=["draining"]), waits_for("c", may_be_whole_cluster=True)),
         (DEAD, waits_for("c")),
         (LEFT, waits_for("c")),

@@ -104,8 +104,6 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Stored outcomes": [
         dedupe.DEDUPE_RECORDS_MAX * dedupe.LARGE_RECORDS_FACTOR,
         dedupe.DEDUPE_BYTES_MAX * dedupe.LARGE_BYTES_FACTOR,
-        dedupe.DEDUPE_RECORDS_MAX,
-        dedupe.DEDUPE_BYTES_MAX,
     ],
     "Partitions per cluster": [hashing.PARTITIONS_MAX],
     "Topology size": [topology.TOPOLOGY_BYTES_MAX],

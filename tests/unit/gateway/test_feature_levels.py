@@ -7,6 +7,7 @@ from support.small_cluster import small_cluster
 from support.transacting import transact, transfer, value
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.filters.parsing import FIELD_OPERATORS
 from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.statemachine.operations import INCREMENT, OPCODES
@@ -49,3 +50,10 @@ async def test_a_lower_stored_level_holds_nothing_back(stored_level):
         await gateway.mutate(kv_pb2.PatchRequest(key=b"k", merge=b'{"a":[1]}', upsert=True), cluster.deadline)
         found = await gateway.scan(kv_pb2.ScanRequest(prefix=b"", filter='{"a": {"$size": 1}}'), cluster.deadline)
         assert [each.key for each in found.records] == [b"k"]
+
+
+def test_a_new_operator_needs_a_gate():
+    """Nodes of the minimum level know only these. Add another here together with its test above that level."""
+    comparisons = {"$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$in", "$nin", "$exists", "$prefix", "$type", "$not"}
+    others = {"$all", "$elemMatch", "$size", "$regex", "$options", "$regularExpression"}
+    assert set(FIELD_OPERATORS) == comparisons | others

@@ -278,7 +278,6 @@ async def test_edits_keep_replace_or_remove_the_ttl() -> None:
 
 @virtual_time
 async def test_edits_that_a_node_could_misread_are_refused() -> None:
-    """Version 0.2.0 would apply `merge` or `add` without them."""
     async with small_cluster() as cluster:
         for wrong in (
             {"edits": APPEND, "add": ONE},

@@ -82,7 +82,7 @@ async def test_partitions_without_a_leader_do_not_hold_up_later_waves(monkeypatc
 
 @virtual_time
 async def test_a_read_without_a_size_is_refused_early(rows_read):
-    """A gateway of an earlier release sends none, and expects all rows or an error."""
+    """Its sender expects all rows or an error."""
     async with small_cluster() as cluster:
         partition = cluster.partitions_of("b")[0]
         await cluster.store(set_request(key := cluster.key_in(partition), bytes(MIB), {}))

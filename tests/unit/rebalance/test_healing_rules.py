@@ -184,7 +184,7 @@ def test_replicas_go_only_where_they_fit(nodes: str, full: str, expected: str) -
     ],
 )
 def test_compression_counts_only_between_nodes_with_the_same_engine(source: str, target: str, expected: str) -> None:
-    """Nodes up to version 0.4.0 name no engine."""
+    """A node that has not reported yet names no engine."""
     seen = evidence(cluster("a b c d"), {"a": DUE})
     space = seen.placements.space
     if source:

@@ -76,7 +76,7 @@ def scrubber(
         context=context,
         replication=replication,
         claims=NoUniqueIndexes(),
-        comparison=ReplicaComparison(context=context, replication=replication, exchange=None),  # below its level
+        comparison=ReplicaComparison(context=context, replication=replication, exchange=None),
         bytes_per_s=bytes_per_s,
         wall_clock_ms=lambda: int(1000 * LoopClock().now()),
     )

@@ -160,7 +160,7 @@ def test_thousands_of_partitions_make_no_larger_picture() -> None:
 
 
 @pytest.mark.long
-async def test_without_users_it_checks_names_and_certificates_and_edits_at_level_1() -> None:
+async def test_without_users_it_checks_names_and_certificates_and_edits() -> None:
     """A public name may be one that an attacker points at the node. No request keeps a part of the limits."""
     async with rest_node() as node:
         strict = ConsoleOnDemand(console_context(node.calls, "", needs_certificate=True), node.api.handle)

@@ -372,7 +372,7 @@ async def test_leaders_of_an_earlier_release_neither_stop_nor_fail_a_query(monke
 
 @virtual_time
 async def test_an_attempt_that_may_not_be_stopped_outlives_the_sort_that_it_has_joined(monkeypatch):
-    """A gateway of an earlier release would take the reply of a stopped read for an empty result."""
+    """Its gateway would take the reply of a stopped read for an empty result."""
     async with shop_of("a", monkeypatch) as shop:
         method, request = sort()
         request.sort_id = b"one call"

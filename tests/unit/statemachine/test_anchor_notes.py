@@ -23,7 +23,7 @@ def finding(group, owner=b"", operations=ADD, under_way_ms=0):
 
 
 def resolving(group, owner=b""):
-    """What a gateway sends below the feature level."""
+    """What a gateway sends that learns the anchor first."""
     now_ms = group.log_time_ms
     places_ms = note_places_ms(now_ms, now_ms)
     notes = group.apply(*(Command(note_name(b"id"), at, is_resolve=True, owner=owner).encode() for at in places_ms))

@@ -6,8 +6,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2 as ringhold_dot_api_dot_p
 
 
 class BackupsStub(object):
-    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
-    TakePoint on level 3. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. Every method can be repeated, at any node.
 
     Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """
@@ -91,8 +90,7 @@ class BackupsStub(object):
 
 
 class BackupsServicer(object):
-    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
-    TakePoint on level 3. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. Every method can be repeated, at any node.
 
     Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """
@@ -164,8 +162,7 @@ class BackupsServicer(object):
     def TakePoint(self, request, context):
         """TakePoint creates a restore point by ending a journal's current intervals consistently, and renews its lease.
 
-        It pauses writes as BeginInstant does, and can fail with JOURNAL_LOST. This method and the following ones need
-        feature level 3.
+        It pauses writes as BeginInstant does, and can fail with JOURNAL_LOST.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -302,8 +299,7 @@ def add_BackupsServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Backups(object):
-    """Backups reads and restores the state of the cluster for `ringhold backup`. It needs feature level 2, and from
-    TakePoint on level 3. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster for `ringhold backup`. Every method can be repeated, at any node.
 
     Restoring and changing the mode need RIGHT_ADMIN, and all other methods RIGHT_BACKUP.
     """

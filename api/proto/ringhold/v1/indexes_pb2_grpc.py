@@ -6,8 +6,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2 as ringhold_dot_api_dot_p
 
 
 class IndexesStub(object):
-    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
-    in every partition.
+    """Indexes creates, lists, rebuilds and drops declared indexes. All changes also need a leader in every partition.
     """
 
     def __init__(self, channel):
@@ -44,8 +43,7 @@ class IndexesStub(object):
 
 
 class IndexesServicer(object):
-    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
-    in every partition.
+    """Indexes creates, lists, rebuilds and drops declared indexes. All changes also need a leader in every partition.
     """
 
     def CreateIndex(self, request, context):
@@ -81,8 +79,7 @@ class IndexesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RebuildIndex(self, request, context):
-        """RebuildIndex starts building a successor with the latest rules, which replaces the index once it is complete. It
-        needs feature level 3.
+        """RebuildIndex starts building a successor with the latest rules, which replaces the index once it is complete.
 
         The index serves until then. A request for the successor that is being built changes nothing, one for another is
         refused, and a FAILED successor is replaced. It needs RIGHT_INDEX for the name, RIGHT_READ for the old and the new
@@ -137,8 +134,7 @@ def add_IndexesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Indexes(object):
-    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
-    in every partition.
+    """Indexes creates, lists, rebuilds and drops declared indexes. All changes also need a leader in every partition.
     """
 
     @staticmethod

@@ -150,8 +150,7 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Patch(self, request, context):
-        """Patch changes fields of a JSON object. The record keeps its TTL and its explicit index entries. It needs feature
-        level 2.
+        """Patch changes fields of a JSON object. The record keeps its TTL and its explicit index entries.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -184,7 +183,7 @@ class KVServicer(object):
 
     def DeleteMatches(self, request, context):
         """DeleteMatches removes the records that an index query finds, in pages like DeleteRange. Each record is removed only
-        if it still matches at that moment. It needs feature level 2.
+        if it still matches at that moment.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -77,7 +77,7 @@ class QueriesServicer(object):
 
     def PatchFirst(self, request, context):
         """PatchFirst patches the first record that meets the criteria, and returns it. A retry with the same request_id and
-        anchor returns the same record and changes nothing. It needs feature level 4.
+        anchor returns the same record and changes nothing.
 
         It needs RIGHT_READ and RIGHT_WRITE for the prefix.
         """
@@ -86,8 +86,7 @@ class QueriesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DeleteByCriteria(self, request, context):
-        """DeleteByCriteria deletes each record that meets the criteria, with the same paging as PatchMatches. It needs
-        feature level 4.
+        """DeleteByCriteria deletes each record that meets the criteria, with the same paging as PatchMatches.
 
         It needs RIGHT_READ and RIGHT_WRITE for the prefix.
         """

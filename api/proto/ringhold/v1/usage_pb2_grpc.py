@@ -48,7 +48,7 @@ class UsageServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ChangeQuota(self, request, context):
-        """ChangeQuota sets or removes the quota of a prefix. It is idempotent, and needs feature level 3.
+        """ChangeQuota sets or removes the quota of a prefix. It is idempotent.
 
         It needs RIGHT_QUOTA for the prefix.
         """

@@ -1,4 +1,4 @@
-"""Users keep to the limits of their roles, and rules without limits are stored as release 0.1.0 reads them."""
+"""Users keep to the limits of their roles."""
 
 from dataclasses import dataclass, replace
 
