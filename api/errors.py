@@ -348,7 +348,8 @@ class TransactionConflict(Conflict):
 class Compacted(RingholdError):
     """Changes after the token of a watch are no longer kept. Start a new watch, then read the records again.
 
-    `details` has the `partition`, and the `oldest_version` that it still has.
+    The message names the cause, and the cluster setting that keeps more: `history_bytes` or `history_s`. `details` has
+    the `partition`, and the `oldest_version` that it still has.
     """
 
     code = Code.OUT_OF_RANGE

@@ -20,6 +20,7 @@ from .topology import (
     SYSTEM_GROUP,
     SYSTEM_VOTER_COUNTS,
     HealingRules,
+    HistoryRules,
     InvalidTopology,
     MovingGroups,
     NodeRecord,
@@ -58,6 +59,8 @@ class TopologyChange:
     """Encoded only if they change, for the same reason."""
     healing: HealingRules | UnsetType = UNSET
     """Encoded only if it changes, for the same reason."""
+    history: HistoryRules | UnsetType = UNSET
+    """Encoded only if it changes, because the releases of level 8 reject a command with this field."""
 
     @staticmethod
     def between(before: Topology, after: Topology) -> "TopologyChange":
@@ -75,6 +78,7 @@ class TopologyChange:
             feature_level=UNSET if after.feature_level == before.feature_level else after.feature_level,
             quotas=UNSET if after.quotas == before.quotas else after.quotas,
             healing=UNSET if after.healing == before.healing else after.healing,
+            history=UNSET if after.history == before.history else after.history,
         )
 
     def applied_to(self, topology: Topology) -> Topology:
@@ -106,6 +110,7 @@ class TopologyChange:
             access=topology.access if self.access is None else self.access,
             quotas=topology.quotas if self.quotas is UNSET else self.quotas,
             healing=topology.healing if self.healing is UNSET else self.healing,
+            history=topology.history if self.history is UNSET else self.history,
         )
 
 
@@ -219,6 +224,11 @@ def set_maintenance(topology: Topology, node_ids: Collection[str], *, is_on: boo
 
 def _with_healing(topology: Topology, rules: HealingRules) -> Topology:
     return topology if rules == topology.healing else replace(topology, epoch=topology.epoch + 1, healing=rules)
+
+
+def with_history(topology: Topology, rules: HistoryRules) -> Topology:
+    """Sets the time and the size of the change history. Raises InvalidTopology."""
+    return topology if rules == topology.history else replace(topology, epoch=topology.epoch + 1, history=rules)
 
 
 def remove(topology: Topology, node_id: str) -> Topology:

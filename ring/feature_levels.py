@@ -138,3 +138,5 @@ OUTCOME_SWEEPS_LEVEL = 8
 
 CLOCK_PERIODS_LEVEL = 9
 """Every leader can group an aggregate by the hour or the minute."""
+HISTORY_SETTINGS_LEVEL = 9
+"""The topology has the time and the size of the change history, leaders log them, and changes have their time."""

@@ -14,6 +14,7 @@ from typing import TypeAlias
 import msgspec
 
 from .access import AccessRules
+from .feature_levels import HISTORY_SETTINGS_LEVEL
 from .hashing import check_partition_count
 from .node import NodeDescriptor
 
@@ -38,6 +39,10 @@ HEAL_AFTER_S_DEFAULT = 600
 """The setting of a new cluster: longer than a machine needs to reboot."""
 
 HEAL_AFTER_S_MAX = 30 * 86_400
+HISTORY_S_RANGE = (60, 30 * 86_400)
+HISTORY_BYTES_RANGE = (2**20, 2**40)
+"""The lowest and the highest value of the settings `history_s` and `history_bytes`."""
+
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
 TEXT_CHARACTERS_MAX = 256
@@ -123,6 +128,25 @@ NO_HEALING = HealingRules()
 
 
 @dataclass(frozen=True, slots=True)
+class HistoryRules:
+    """How much of its changes each partition keeps for watchers. 0 stands for the default. Raises InvalidTopology."""
+
+    kept_s: int = 0
+    """For how long changes are recorded after the last watcher."""
+    bytes_max: int = 0
+    """The size of the newest changes that are kept."""
+
+    def __post_init__(self) -> None:
+        if self.kept_s:
+            _check_range("history_s", self.kept_s, *HISTORY_S_RANGE)
+        if self.bytes_max:
+            _check_range("history_bytes", self.bytes_max, *HISTORY_BYTES_RANGE)
+
+
+DEFAULT_HISTORY = HistoryRules()
+
+
+@dataclass(frozen=True, slots=True)
 class Topology:
     """One epoch of the topology. `nodes` are in ascending order of their ids.
 
@@ -147,6 +171,7 @@ class Topology:
     quotas: tuple[Quota, ...] = ()
     """The quotas, in ascending order of their prefixes."""
     healing: HealingRules = NO_HEALING
+    history: HistoryRules = DEFAULT_HISTORY
 
     def __post_init__(self) -> None:
         _check_text("the cluster's name", self.cluster_name, characters_min=1)
@@ -164,6 +189,8 @@ class Topology:
             raise InvalidTopology("the nodes are not in ascending order of their ids, or not unique")
         _check_distinct("a node's name", [node.name for node in self.nodes if node.state is not NodeState.REMOVED])
         _check_quotas(self)
+        if self.feature_level < HISTORY_SETTINGS_LEVEL and self.history != DEFAULT_HISTORY:
+            raise InvalidTopology(f"the settings of the history need feature level {HISTORY_SETTINGS_LEVEL}")
         _check_targets(self)
         _check_healing(self)
         _check_size(self)
@@ -239,6 +266,8 @@ class Topology:
             del document["quotas"]
         if self.healing == NO_HEALING:
             del document["healing"]
+        if self.history == DEFAULT_HISTORY:  # releases below HISTORY_SETTINGS_LEVEL reject the field
+            del document["history"]
         return msgspec.json.encode(document, order="sorted")
 
     @staticmethod

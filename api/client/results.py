@@ -456,6 +456,26 @@ class Healing:
 
 
 @dataclass(frozen=True, slots=True)
+class ChangeHistory:
+    """The changes that partitions keep for watches. It covers the partitions whose leader has responded.
+
+    * `kept_s`, `bytes_max`: the cluster settings `history_s` and `history_bytes`.
+    * `partitions`: how many partitions record their changes.
+    * `bytes`, `largest_bytes`: the size of their histories together, and of the largest one.
+    * `reach_s`: each of these partitions has all its changes of this many seconds, and `shortest_partition` has no
+      more. Both are None if no partition records changes, and below feature level 9.
+    """
+
+    kept_s: int = 0
+    bytes_max: int = 0
+    partitions: int = 0
+    bytes: int = 0
+    largest_bytes: int = 0
+    reach_s: float | None = None
+    shortest_partition: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class CompletedBackup:
     """A backup, as reported by the client that made it. `completed_at_ms` is Unix time on that client's clock."""
 
@@ -515,6 +535,7 @@ class ClusterStatus:
     * `continuous_backup`: None unless the cluster has a continuous backup or is a standby.
     * `system_voters`: the target nodes of the system group, or empty if the responding node is too old to report them.
     * `expiring_users`: the users whose last token expires within 14 days, or has expired in the last 14.
+    * `history`: the changes that are kept for watches, or None if the responding node is too old to report them.
     """
 
     cluster_name: str
@@ -536,6 +557,7 @@ class ClusterStatus:
     copies: tuple[ReplicaCopy, ...] = ()
     system_voters: tuple[str, ...] = ()
     expiring_users: tuple[ExpiringUser, ...] = ()
+    history: ChangeHistory | None = None
 
 
 @dataclass(frozen=True, slots=True)

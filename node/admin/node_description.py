@@ -21,6 +21,7 @@ from ..statemachine.modes import READ_ONLY_MODES
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import Reader
+from .change_history import led_history
 from .status import find_unhealthy_replicas
 from .waiting_transactions import count_transactions
 
@@ -120,6 +121,7 @@ def describe_node(
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
         continuous_backup=last_points(groups).SerializeToString(),
+        history=led_history(groups, replication.replica_set.engine).SerializeToString(),
         journal_bytes=journal_bytes(states),
         read_only_partitions=sum(state.mode.kind in READ_ONLY_MODES for state in states),
         failed_indexes=sorted({each.name for each in failed if not each.is_successor}),

@@ -29,6 +29,7 @@ from ..router.router import Router
 from ..router.scatter import ask_nodes
 from ..runtime.clock import Clock, wall_clock_ms
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
+from .change_history import cluster_history
 from .cluster_health import ClusterReport, judge_health
 from .expiring_tokens import expiring_users
 from .transfer_status import encode_transfer, node_name
@@ -200,6 +201,7 @@ class ClusterStatusCollector:
             last_backup=newest_backup(descriptions.values()),
             continuous_backup=reported_points(descriptions.values()),
             healing=report.healing,
+            history=cluster_history(topology, descriptions.values()),
             system_voters=[node_name(topology, node_id) for node_id in topology.system_voters],
             expiring_users=expiring_users(topology.access, wall_clock_ms()),
         )

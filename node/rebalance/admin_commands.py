@@ -10,7 +10,7 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.changes import HEALING_OPERATIONS, check_change
+from ...api._internal.wire.changes import HEALING_OPERATIONS, HISTORY_OPERATIONS, check_change
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
@@ -23,9 +23,11 @@ from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.access import Right
+from ...ring.feature_levels import HISTORY_SETTINGS_LEVEL
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..router.router import LeaderAttempt, Router
+from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -151,6 +153,8 @@ class AdminCommands:
             return with_added_nodes(topology, operation.add_nodes)
         if kind in HEALING_OPERATIONS:
             return change_healing(operation, topology)
+        if kind in HISTORY_OPERATIONS:
+            return change_history(operation, topology)
         assert kind is not None, "check_change rejects an empty operation"
         name: str = getattr(operation, kind)
         if kind in REMOVING_OPERATIONS and is_removed(topology, name):
@@ -195,6 +199,15 @@ def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) 
     mark = operation.maintenance
     nodes = nodes_on_host(topology, mark.host) if mark.HasField("host") else [node_named(topology, mark.node)]
     return changes.set_maintenance(topology, [node.id for node in nodes], is_on=mark.on)
+
+
+def change_history(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
+    """Set the time or the size of the change history. Raises Unsupported."""
+    if topology.feature_level < HISTORY_SETTINGS_LEVEL:
+        raise not_enabled(HISTORY_SETTINGS_LEVEL, topology.feature_level)
+    if operation.HasField("history_s"):
+        return changes.with_history(topology, replace(topology.history, kept_s=operation.history_s))
+    return changes.with_history(topology, replace(topology.history, bytes_max=operation.history_bytes))
 
 
 def nodes_on_host(topology: Topology, host: str) -> list[NodeRecord]:

@@ -56,7 +56,7 @@ class PlacementService:
         reply.settled_groups.extend(settled)
         reply.unsettled_groups.extend(map(encode_placement, unsettled))
         groups = [*settled, *(led.group for led in unsettled)]
-        reply.bytes.extend(map(self._replica_set.stored_bytes, groups))
+        reply.bytes.extend(map(self._replica_set.copied_bytes, groups))
         running = self._installs.running.values()
         reply.installing.extend(InstallState(group=each.group, bytes=each.bytes) for each in running)
         sizes = self._replica_set.sizes

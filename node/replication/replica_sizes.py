@@ -120,7 +120,7 @@ def temporary_disk_bytes(state: GroupState) -> int:
 def _kept_row_bytes(state: GroupState) -> int:
     preserved = sum(each.preserved_bytes for each in state.instants)
     journals = sum(each.current_bytes + each.earlier_bytes for each in state.journals)
-    return state.history_bytes + state.prepared_bytes + preserved + journals
+    return state.history_bytes + state.history_dropped_bytes + state.prepared_bytes + preserved + journals
 
 
 def _outcome_disk_bytes(state: GroupState) -> float:

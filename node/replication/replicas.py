@@ -232,6 +232,11 @@ class ReplicaSet:
         """Whether the rows are of no use to anyone. After `stop_serving` they are good, and still have their state."""
         return self.records[group].status == DAMAGED and self._engine.get(keyspace.state_key(group)) is None
 
+    def copied_bytes(self, group: int) -> int:
+        """The size of what a move copies: the records and the history. 0 without a healthy replica."""
+        state_machine = self.state_machines.get(group)
+        return state_machine.state.bytes + state_machine.state.history_bytes if state_machine is not None else 0
+
     def stored_bytes(self, group: int) -> int:
         """The size of the records of the local replica; 0 if its rows can't be used."""
         state_machine = self._applier.state_machines.get(group)

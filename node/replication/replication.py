@@ -43,6 +43,7 @@ from .events import (
 from .expiry import RecordExpiry
 from .groups import Groups
 from .heartbeats import Heartbeats
+from .history_sweeper import HistorySweeper
 from .inbox import RaftInbox
 from .instant_sweeper import InstantSweeper
 from .leader_transfer import (
@@ -222,6 +223,7 @@ class Replication:
             limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
         self.instant_sweeper = InstantSweeper(replica_set=replica_set, proposals=self.proposals, support=support)
+        self.history_sweeper = HistorySweeper(replica_set=replica_set, proposals=self.proposals)
         self.log_clocks = LogClocks(replica_set=replica_set, support=support, write_loop=write_loop)
         heartbeats = Heartbeats(support, self._replicas.values)
         self.inbox = RaftInbox(
@@ -332,6 +334,7 @@ class Replication:
             self._expiry.tick(now, self.admission.pending_commands)
             self.log_clocks.tick(now)
             self.instant_sweeper.tick(now)
+            self.history_sweeper.tick(now)
             self._outcome_sweeper.tick(now, self.admission.pending_commands)
             self._tick_transactions(now)
             self._tick_congestion(now - due_at, now)
@@ -407,6 +410,7 @@ class Replication:
             and not self.proposals.lock_queues.by_group
             and not self.instant_sweeper.is_sweeping
             and not self._outcome_sweeper.has_backlog
+            and not self.history_sweeper.has_backlog
             and self._look_at_logs_at > -inf  # no log waits to be compacted
             and not self.transfers.refuses_leadership
             and all(replica.is_steady(now) for replica in self._replicas.values())

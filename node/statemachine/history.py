@@ -1,11 +1,19 @@
 """The last changes of a group, for watchers. See docs/internals/reasons.md.
 
-    change    kind (1) | size of key (4) | size of row (4) | key | row | previous row
+    change    kind (1) | size of key (4) | size of row (4) | log time in ms (8) if TIMED | key | row | previous row
 
 A missing row has no bytes, and expiries count from the change.
 
 The history has exactly the last `state.history_changes` revisions. It is a part of the replicated state, written
 together with the rows and copied by snapshots, so every leader has the same one.
+
+Its *terms* are the cluster's settings for its time and its size. Replicas learn of a new topology at different times,
+so they never read the settings there: the leader logs them with LIMIT_HISTORY. A history without terms, as below
+feature level 9, has the defaults, and its changes have no time.
+
+No entry deletes much more than it adds, however large the history is. A limit falls by one *step* with each
+LIMIT_HISTORY, and so do the rows of a history that was dropped. The leader proposes as many of them as that takes
+(replication/history_sweeper.py).
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,21 +23,32 @@ from typing import NamedTuple
 
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ...ring.feature_levels import HISTORY_SETTINGS_LEVEL
+from ...ring.topology import HistoryRules, Topology
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
 from .cost import ROW_WORK
 from .encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, StoredRecord, decode_indexes, decode_row, with_expiry
-from .operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY
+from .operations import HISTORY_TERMS, KEEP_ELASTIC_HISTORY, KEEP_HISTORY, LIMIT_HISTORY, encode_operation
 from .staged import StagedBatch
 
-KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY)
+KEEPING_HISTORY = (KEEP_HISTORY, KEEP_ELASTIC_HISTORY, LIMIT_HISTORY)
 
 HISTORY_KEPT_MS = 3_600_000
-"""How long a group records its changes after the command KEEP_HISTORY."""
+"""How long a group records its changes after a command for a watcher, by default."""
+
+RENEW_AFTER_MS = 300_000
+"""A watched group logs such a command this often. So each one keeps the history this much longer than `history_s`."""
 
 HISTORY_BYTES_MAX = 16 * MIB
-"""The size of each group's history. Raising it lets watchers fall further behind, and makes snapshots larger."""
+"""The default size of each group's history. With more, watchers can fall further behind, and snapshots are larger."""
+
+STEP_BYTES = 256 * KIB
+"""How much one LIMIT_HISTORY deletes. Raising it frees space sooner, and delays the writes behind it for longer."""
+
+DELETION_WORK = 8 * KIB
+"""Deleting a change of a dropped history counts as this much more work, so that an entry pauses among small ones."""
 
 EXCESS_BYTES_PER_MS = 1_024
 EXCESS_BYTES_MAX = 256 * MIB
@@ -43,7 +62,12 @@ CHANGE_BYTES_MIN = KIB
 UNWANTED_EVICTIONS_PER_ENTRY = 128
 """If nobody watches, the history shrinks by this many changes with each entry."""
 
+TIMED = 0x80
+"""Added to the kind of a change that has its log time."""
+
 _CHANGE_HEAD = Struct(">BII")
+_TIMED_HEAD = Struct(">BIIQ")
+_STORED_TIME = slice(HEADER_BYTES + _CHANGE_HEAD.size, HEADER_BYTES + _TIMED_HEAD.size)
 
 
 class StoredChangeKind(IntEnum):
@@ -78,19 +102,49 @@ class Expiries(NamedTuple):
 NO_EXPIRIES = Expiries()
 
 
+class Terms(NamedTuple):
+    """The settings of the history in the topology of an `epoch`. `kept_ms` counts from a command for a watcher."""
+
+    epoch: int
+    kept_ms: int
+    bytes_max: int
+
+    def operation(self, *, is_watched: bool) -> bytes:
+        """The operation that adopts these terms and takes a step. For a watcher, it also starts their time anew."""
+        return encode_operation(LIMIT_HISTORY, b"", HISTORY_TERMS.pack(is_watched, *self))
+
+
+def with_defaults(rules: HistoryRules) -> tuple[int, int]:
+    """The values of `history_s` and `history_bytes`.
+
+    >>> with_defaults(HistoryRules()), with_defaults(HistoryRules(kept_s=86_400))
+    ((3300, 16777216), (86400, 16777216))
+    """
+    return rules.kept_s or (HISTORY_KEPT_MS - RENEW_AFTER_MS) // 1000, rules.bytes_max or HISTORY_BYTES_MAX
+
+
+def terms_in(topology: Topology) -> Terms | None:
+    """None while some node may not know LIMIT_HISTORY."""
+    if topology.feature_level < HISTORY_SETTINGS_LEVEL:
+        return None
+    kept_s, bytes_max = with_defaults(topology.history)
+    return Terms(topology.epoch, kept_s * 1000 + RENEW_AFTER_MS, bytes_max)
+
+
 def decode_change(encoded: bytes) -> StoredChange:
     """Decode a change of the history. Raises ValueError."""
     try:
         kind, key_size, row_size = _CHANGE_HEAD.unpack_from(encoded)
     except error as problem:
         raise ValueError("it is not a change") from problem
-    start = _CHANGE_HEAD.size + key_size
+    key_at = _TIMED_HEAD.size if kind & TIMED else _CHANGE_HEAD.size
+    kind, start = kind & ~TIMED, key_at + key_size
     if start + row_size > len(encoded) or (kind == StoredChangeKind.SET) != bool(row_size):
         raise ValueError("the change is incomplete")
     row, previous = encoded[start : start + row_size], encoded[start + row_size :]
     return StoredChange(
         StoredChangeKind(kind),
-        encoded[_CHANGE_HEAD.size : start],
+        encoded[key_at:start],
         decode_row(row) if row else None,
         decode_row(previous) if previous else None,
         size_of(encoded),
@@ -106,23 +160,88 @@ class History:
     def __init__(self, group: int, state: GroupState) -> None:
         self._group = group
         self._state = state
+        self._known_time = 0, b""
+        """A revision, and a stored time since which all later changes were made. It saves `since_ms` a read."""
 
     @property
     def compacted(self) -> int:
         """The newest revision whose change is not in the history."""
         return max(0, self._state.revision - self._state.history_changes)
 
+    @property
+    def kept_ms(self) -> int:
+        """How long the changes are recorded after a command for a watcher."""
+        return self._state.history_kept_ms or HISTORY_KEPT_MS
+
     def bytes_max(self, log_time_ms: int) -> int:
         """The size that the history may have at this time."""
-        return HISTORY_BYTES_MAX + max(0, self._state.history_excess_until_ms - log_time_ms) * EXCESS_BYTES_PER_MS
+        excess = max(0, self._state.history_excess_until_ms - log_time_ms) * EXCESS_BYTES_PER_MS
+        return (self._state.history_bytes_max or HISTORY_BYTES_MAX) + excess
 
-    def keep(self, kind: int) -> None:
-        """Apply an operation of KEEPING_HISTORY. A history stays elastic for as long as it is recorded."""
+    def since_ms(self, engine: Reader) -> int | None:
+        """A log time since which the history has all changes; None without terms. It is for reports only.
+
+        No checksum is verified, so damage gives a wrong time, and no error.
+        """
+        state, compacted = self._state, self.compacted
+        if not state.history_epoch:
+            return None
+        if compacted <= state.history_since_revision:
+            return state.history_since_ms
+        if self._known_time[0] != compacted:
+            (oldest,) = engine.get_many([history_key(self._group, compacted + 1)])
+            if oldest is None:
+                return state.log_time_ms
+            self._known_time = compacted, oldest[_STORED_TIME]
+        return min(int.from_bytes(self._known_time[1], "big"), state.log_time_ms)
+
+    def needs_step(self, terms: Terms, log_time_ms: int) -> bool:
+        """Whether a LIMIT_HISTORY that is not for a watcher would change anything but the epoch."""
         state = self._state
-        state.history_until_ms = state.log_time_ms + HISTORY_KEPT_MS
-        if kind == KEEP_ELASTIC_HISTORY:
+        if state.history_dropped_changes:
+            return True
+        if not state.history_until_ms or terms.epoch < state.history_epoch:
+            return False
+        return (state.history_kept_ms, state.history_bytes_max) != (terms.kept_ms, self._target(terms, log_time_ms))
+
+    def _target(self, terms: Terms, log_time_ms: int) -> int:
+        """The limit that the steps lead to. An unwanted history returns to the default size even if nobody writes."""
+        is_wanted = log_time_ms < self._state.history_until_ms
+        return terms.bytes_max if is_wanted else min(terms.bytes_max, HISTORY_BYTES_MAX)
+
+    def keep(self, kind: int, operand: bytes, staged: StagedBatch) -> None:
+        """Apply an operation of KEEPING_HISTORY. A history stays elastic for as long as it is recorded.
+
+        Raises Damaged.
+        """
+        state = self._state
+        if kind == LIMIT_HISTORY:
+            is_watched, *terms = HISTORY_TERMS.unpack(operand)
+            self._delete_dropped(staged)
+            if not is_watched and not state.history_until_ms:
+                return
+            self._adopt(Terms(*terms), is_watched=is_watched)
+        else:
+            state.history_until_ms = state.log_time_ms + self.kept_ms
+        if kind != KEEP_HISTORY:
             # The excess is stored as the log time at which it will have shrunk to nothing. 0 means not elastic.
             state.history_excess_until_ms = max(1, state.history_excess_until_ms)
+
+    def _adopt(self, terms: Terms, *, is_watched: bool) -> None:
+        state = self._state
+        limit = state.history_bytes_max or HISTORY_BYTES_MAX
+        if terms.epoch < state.history_epoch:  # a leader with an outdated topology must not shorten the history
+            terms = Terms(state.history_epoch, state.history_kept_ms, limit)
+        if not state.history_epoch:
+            state.history_since_revision, state.history_since_ms = state.revision, state.log_time_ms
+        if not state.history_until_ms:
+            state.history_end = GroupState.HISTORY_END_TIME
+        # A new time counts from the last watcher too, so raising it helps a consumer that is away already.
+        renewed_ms = state.log_time_ms if is_watched else state.history_until_ms - self.kept_ms
+        state.history_until_ms = max(1, renewed_ms + terms.kept_ms)
+        state.history_epoch, state.history_kept_ms = terms.epoch, terms.kept_ms
+        lowest = min(limit, state.history_bytes) - STEP_BYTES
+        state.history_bytes_max = max(self._target(terms, state.log_time_ms), lowest)
 
     def record(
         self, revision: int, key: bytes, old: bytes, new: bytes, expiries: Expiries, staged: StagedBatch
@@ -134,7 +253,11 @@ class History:
                 kind = StoredChangeKind.EXPIRE
             old = with_expiry(old, max(0, expiries.old_ms - state.log_time_ms))
             new = with_expiry(new, max(0, expiries.new_ms - state.log_time_ms))
-        change = _CHANGE_HEAD.pack(kind, len(key), len(new)) + key + new + old
+        if state.history_epoch:
+            head = _TIMED_HEAD.pack(TIMED + kind, len(key), len(new), state.log_time_ms)
+        else:
+            head = _CHANGE_HEAD.pack(kind, len(key), len(new))
+        change = head + key + new + old
         staged.changes[history_key(self._group, revision)] = add_checksum(change)
         staged.cost.work += len(change)
         state.history_changes += 1
@@ -154,28 +277,80 @@ class History:
         """
         state = self._state
         is_wanted = state.log_time_ms < state.history_until_ms
-        changes_max = state.history_changes if is_wanted else max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY)
-        while state.history_bytes > self.bytes_max(state.log_time_ms) or state.history_changes > changes_max:
+        is_fading = not is_wanted and state.history_bytes_max <= HISTORY_BYTES_MAX  # a larger one takes steps first
+        changes_max = max(0, changes_before - UNWANTED_EVICTIONS_PER_ENTRY) if is_fading else state.history_changes
+        bytes_max = self.bytes_max(state.log_time_ms)
+        while state.history_bytes > bytes_max or state.history_changes > changes_max:
             if staged.must_pause:
                 return False
-            self.delete_oldest(staged)
+            self._delete_oldest(staged)
+            if state.history_epoch:
+                state.history_end = GroupState.HISTORY_END_SIZE if is_wanted else GroupState.HISTORY_END_TIME
         if not is_wanted and not state.history_changes:
-            state.history_until_ms = state.history_excess_until_ms = 0
+            self._stop()
         return True
 
-    def delete_oldest(self, staged: StagedBatch) -> None:
-        """Delete the oldest change. Raises Damaged."""
-        state, key = self._state, history_key(self._group, self.compacted + 1)
+    def _stop(self) -> None:
+        state = self._state
+        state.history_until_ms = state.history_excess_until_ms = 0
+        state.history_epoch = state.history_kept_ms = state.history_bytes_max = 0
+        state.history_since_revision = state.history_since_ms = 0
+        state.history_end = GroupState.HISTORY_END_UNSPECIFIED
+
+    def drop(self, staged: StagedBatch) -> bool:
+        """Forget all changes so far, within one entry. Returns False after a pause, as `evict`. Raises Damaged.
+
+        A history with terms may be too large to delete while writes wait. Its rows are only set aside, and are on the
+        disk until `state.history_dropped_changes` is 0. The state holds one such range, so if an earlier one is left
+        and does not adjoin, the newer changes are deleted at once.
+        """
+        state = self._state
+        may_set_aside = not state.history_dropped_changes or state.history_dropped_until == self.compacted
+        if state.history_epoch and state.history_changes and may_set_aside:
+            state.history_dropped_changes += state.history_changes
+            state.history_dropped_bytes += state.history_bytes
+            state.history_dropped_until = state.revision
+            state.history_changes = state.history_bytes = 0
+        while state.history_changes:
+            if staged.must_pause:
+                return False
+            self._delete_oldest(staged)
+            staged.cost.work += DELETION_WORK
+        if state.history_epoch:
+            state.history_end = GroupState.HISTORY_END_DROP
+            state.history_since_revision, state.history_since_ms = state.revision, state.log_time_ms
+        return True
+
+    def _delete_dropped(self, staged: StagedBatch) -> None:
+        """Delete one step of the rows that `drop` has set aside. Raises Damaged."""
+        state = self._state
+        left_bytes = state.history_dropped_bytes - STEP_BYTES
+        while state.history_dropped_changes and state.history_dropped_bytes > left_bytes:
+            oldest = state.history_dropped_until - state.history_dropped_changes + 1
+            state.history_dropped_bytes -= self._delete(oldest, state.history_dropped_bytes, staged)
+            state.history_dropped_changes -= 1
+        if not state.history_dropped_changes:
+            state.history_dropped_until = 0
+
+    def _delete_oldest(self, staged: StagedBatch) -> None:
+        state = self._state
+        counted_bytes = state.history_bytes if state.history_changes else 0
+        state.history_bytes -= self._delete(self.compacted + 1, counted_bytes, staged)
+        state.history_changes -= 1
+
+    def _delete(self, revision: int, counted_bytes: int, staged: StagedBatch) -> int:
+        """Delete a change that is a part of `counted_bytes`, and return its size. Raises Damaged."""
+        key = history_key(self._group, max(0, revision))
         stored = staged.get(key)
         if stored is None:
             raise Damaged("a change is missing in the history")
         size = max(CHANGE_BYTES_MIN, len(stored) - HEADER_BYTES)
-        if size > state.history_bytes or not state.history_changes:
+        if size > counted_bytes:
             raise Damaged("the history is larger than the state of the group says")
         staged.changes[key] = None
         staged.cost.work += size + 2 * ROW_WORK  # it is read and deleted
-        state.history_changes -= 1
-        state.history_bytes -= size
+        self._known_time = revision, stored[_STORED_TIME]
+        return size
 
     def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:
         """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""

@@ -452,7 +452,7 @@ class RecordStateMachine:
         if kind == DELETE_RANGE:
             return self._delete_range(Bounds(key, rest), staged)
         if kind in KEEPING_HISTORY:  # a watch wants the partition to keep its changes
-            self.history.keep(kind)
+            self.history.keep(kind, rest, staged)
             progress.effects = NO_EFFECT
             return True
         if kind == NOTE:  # it only stores its operand as the outcome of its request

@@ -5,27 +5,19 @@ restored records may take them: `skipped_after` < version <= `skipped_until`. An
 See docs/internals/backup.md.
 """
 
-from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState
 from .history import History
 from .staged import StagedBatch
-
-DELETION_BYTES = 8 * KIB
-"""Deleting a change counts as this much more work, so that an entry also pauses among small changes (P8)."""
 
 
 def raise_revision(state: GroupState, command: BackupCommand, history: History, staged: StagedBatch) -> bool:
     """Begin a restore, or continue the last one. Returns False after a pause. Raises Damaged.
 
-    A history has no gaps, so it is deleted before revisions are skipped. One entry deletes all of it, so that no write
-    can add to it meanwhile.
+    A history has no gaps, so it is dropped before revisions are skipped.
     """
     floor = command.revision_floor
-    while floor > state.revision and state.history_changes:
-        if staged.must_pause:
-            return False
-        history.delete_oldest(staged)
-        staged.cost.work += DELETION_BYTES
+    if floor > state.revision and not history.drop(staged):
+        return False
     # Two backups may have the same floor, and different versions of a key that was deleted between their restores.
     if (floor, command.restore_id) != (state.skipped_until, state.restore_id):
         state.skipped_after, state.skipped_until, state.restore_id = state.revision, floor, command.restore_id

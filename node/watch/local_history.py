@@ -1,20 +1,21 @@
 """Reads the changes of the groups that this node leads, and lets these groups record them (statemachine/history.py)."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from ...api.errors import Overloaded, Unavailable
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
-from ...ring.topology import SYSTEM_GROUP
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ...ring.topology import SYSTEM_GROUP, Topology
 from ..query.leader.local_query import LocalQueries
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
-from ..statemachine.history import HISTORY_KEPT_MS, size_of
+from ..statemachine.history import RENEW_AFTER_MS, size_of, terms_in
 from ..statemachine.operations import KEEP_ELASTIC_HISTORY, Command, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
@@ -29,9 +30,6 @@ KEEP_TIMEOUT_S = 0.5
 
 CHECK_INTERVAL_S = 0.025
 """The pause of a waiting request after entries that do not concern it, so that it does not wake for each cycle."""
-
-RENEW_AFTER_MS = 300_000
-"""A watched group logs a command this often."""
 
 SHRINK_AFTER_MS = 1_000
 """A watched group logs a command this often while its history is larger than it may be."""
@@ -55,7 +53,9 @@ class LocalHistory:
         local_queries: LocalQueries,
         engine: Engine,
         clock: Clock,
+        topology: Callable[[], Topology],
     ) -> None:
+        self._topology = topology
         self._groups = groups
         self._proposals = proposals
         self._replica_set = replica_set
@@ -97,7 +97,7 @@ class LocalHistory:
         machine = self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine)
         return (
-            self._kept_ms(group) < HISTORY_KEPT_MS - RENEW_AFTER_MS
+            self._kept_ms(group) < machine.history.kept_ms - RENEW_AFTER_MS
             or not machine.state.history_excess_until_ms
             or machine.state.history_bytes
             > machine.history.bytes_max(self._groups.log_time_ms(group) - SHRINK_AFTER_MS)
@@ -108,7 +108,9 @@ class LocalHistory:
         if not self._needs_renewal(group):
             return
         log_time_ms = self._groups.log_time_ms(group)
-        command = Command(b"history/%d" % log_time_ms, log_time_ms, encode_operation(KEEP_ELASTIC_HISTORY, b""))
+        terms = terms_in(self._topology())
+        operation = terms.operation(is_watched=True) if terms else encode_operation(KEEP_ELASTIC_HISTORY, b"")
+        command = Command(b"history/%d" % log_time_ms, log_time_ms, operation)
         with suppress(NotLeader, LeadershipLost, AnchorOutOfRange, Overloaded, Unavailable, TimeoutError):
             async with asyncio.timeout(KEEP_TIMEOUT_S):
                 await self._proposals.propose(group, command.encode(), log_time_ms)
@@ -128,7 +130,7 @@ class LocalHistory:
             machine = self._groups.state_machine(group)
             assert isinstance(machine, RecordStateMachine)
             read = reply.groups.add(group=group, revision=machine.state.revision, compacted=machine.history.compacted)
-            read.catalogs_adopted = machine.state.catalogs_adopted
+            read.catalogs_adopted, read.end = machine.state.catalogs_adopted, machine.state.history_end
             changes = machine.history.changes_after(after.get(group, read.revision), self._engine)
             try:
                 while size < REPLY_BYTES_MAX and (change := next(changes, None)) is not None:
@@ -138,5 +140,5 @@ class LocalHistory:
                 if self._replica_set.rebuild_from_peers(group, f"a change that was read is damaged: {error}"):
                     del reply.groups[-1]
                 elif not read.changes:  # this was the only copy
-                    read.compacted = after[group] + 1
+                    read.compacted, read.end = after[group] + 1, GroupState.HISTORY_END_DAMAGE
         return reply

@@ -14,6 +14,7 @@ from typing import NamedTuple, cast
 from ...api._internal.wire.watch_token import WatchToken
 from ...api.errors import Compacted, Reason
 from ...api.limits import KIB, MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import partition_of_group
 from ..router.records import fill_record
@@ -32,13 +33,38 @@ CACHED_BYTES_MAX = 8 * MIB
 PAGE_BYTES_MAX = 512 * KIB
 """A response ends with the change that reaches this size. So it examines at most 512 of them (P8)."""
 
+CAUSES: Mapping[int, str] = {
+    GroupState.HISTORY_END_SIZE: (
+        "Later changes, of any keys in the partition, have filled its history. To prevent this, save the token also "
+        "while the watch is quiet (in Python, iterate over `watch.with_checkpoints()`), and keep more changes with "
+        "`ringhold cluster set history_bytes=SIZE`"
+    ),
+    GroupState.HISTORY_END_TIME: (
+        "Nobody has watched the partition for too long, so it has given up its history. To prevent this, keep changes "
+        "for longer with `ringhold cluster set history_s=TIME`"
+    ),
+    GroupState.HISTORY_END_DROP: "A restore or a purge has dropped the history",
+    GroupState.HISTORY_END_DAMAGE: "The only copy of that change is damaged",
+}
+"""What `Compacted` says about each way in which a history can end."""
+
+UNKNOWN_CAUSE = (
+    "Later changes, of any keys in the partition, have filled its history, or nobody has watched it for too long. Save "
+    "the token also while the watch is quiet. After `ringhold cluster upgrade`, you can raise the cluster settings "
+    "history_bytes and history_s"
+)
+
 
 class GroupChanges(NamedTuple):
-    """A leader's answer: its latest `revision`, and changes. Its history lacks those up to `compacted`."""
+    """A leader's answer: its latest `revision`, and changes. Its history lacks those up to `compacted`.
+
+    `end` says why, as a `GroupState.HistoryEnd`.
+    """
 
     revision: int
     compacted: int
     changes: Sequence[StoredChange]
+    end: int = GroupState.HISTORY_END_UNSPECIFIED
 
 
 @dataclass(slots=True)
@@ -149,13 +175,7 @@ class Positions:
         tails, positions, room = self.tails, watcher.positions, PAGE_BYTES_MAX
         for group, answer in answers.items():
             if answer.compacted > positions[group]:
-                partition, oldest = partition_of_group(group), answer.compacted + 1
-                raise Compacted(
-                    Reason.COMPACTED,
-                    f"the watch needs version {positions[group] + 1} of partition {partition}, whose history begins at "
-                    f"{oldest}: start a new watch, then read the records again",
-                    {"partition": str(partition), "oldest_version": str(oldest)},
-                )
+                raise compacted_error(partition_of_group(group), positions[group] + 1, answer)
         for group, position in list(positions.items()):
             tail, partition, version = tails[group], partition_of_group(group), position
             if room > 0:
@@ -176,6 +196,16 @@ class Positions:
         """The token of the `positions`, and of the ends of the tails in the other `groups`."""
         revisions = {partition_of_group(group): positions.get(group, self.tails[group].revision) for group in groups}
         return WatchToken(checksum, revisions).encode()
+
+
+def compacted_error(partition: int, needed: int, answer: GroupChanges) -> Compacted:
+    oldest = answer.compacted + 1
+    return Compacted(
+        Reason.COMPACTED,
+        f"the watch needs version {needed} of partition {partition}, whose history begins at {oldest}: start a new "
+        f"watch, then read the records again. {CAUSES.get(answer.end, UNKNOWN_CAUSE)}",
+        {"partition": str(partition), "oldest_version": str(oldest)},
+    )
 
 
 def add_change(

@@ -3,10 +3,10 @@
 The client validates a ChangeRequest before it sends it, and each node validates it again. See docs/reference/python.md.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from ....ring.node import NAME_CHARACTERS_MAX
-from ....ring.topology import HEAL_AFTER_S_MAX, NODES_MAX, REPLICATION_FACTOR_MAX
+from ....ring.topology import HEAL_AFTER_S_MAX, HISTORY_BYTES_RANGE, HISTORY_S_RANGE, NODES_MAX, REPLICATION_FACTOR_MAX
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation, Maintenance
 
@@ -17,6 +17,7 @@ NODE_OPERATIONS = frozenset({"decommission", "recommission", "remove", "cordon",
 """The kinds of operations whose value is the name of a node."""
 
 HEALING_OPERATIONS = frozenset({"heal_after_s", "maintenance"})
+HISTORY_OPERATIONS = frozenset({"history_s", "history_bytes"})
 HOST_CHARACTERS_MAX = 255
 
 EXCLUSIVE_OPERATIONS = (
@@ -36,7 +37,8 @@ def check_change(request: ChangeRequest) -> None:
         if operation.raise_feature_level and len(request.operations) > 1:
             raise change_invalid("a change that raises the feature level has no other operations")
     _check_compatible(request.operations)
-    _check_compatible_healing(request.operations)
+    _check_compatible_settings(request.operations)
+    _check_compatible_maintenance(request.operations)
 
 
 def check_operation_count(count: int) -> None:
@@ -67,6 +69,18 @@ def check_heal_after(seconds: float) -> None:
         raise change_invalid(f"heal_after_s must be whole seconds from 1 to {HEAL_AFTER_S_MAX}, not {seconds}")
 
 
+def check_history_s(seconds: float) -> None:
+    lowest, highest = HISTORY_S_RANGE
+    if not (lowest <= seconds <= highest and seconds == int(seconds)):
+        raise change_invalid(f"history_s must be whole seconds from {lowest} to {highest} (30 days), not {seconds}")
+
+
+def check_history_bytes(size: int) -> None:
+    lowest, highest = HISTORY_BYTES_RANGE
+    if not lowest <= size <= highest:
+        raise change_invalid(f"history_bytes must be from {lowest} (1 MiB) to {highest} (1 TiB), not {size}")
+
+
 def check_host(host: str) -> None:
     if not 0 < len(host) <= HOST_CHARACTERS_MAX or not host.isprintable():
         raise change_invalid(f"{host[:HOST_CHARACTERS_MAX]!a} is not a valid host")
@@ -77,12 +91,17 @@ def change_invalid(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.CHANGE_INVALID, message)
 
 
+SETTING_CHECKS: Mapping[str, Callable[[int], None]] = {
+    "replication_factor": check_replication_factor,
+    "history_s": check_history_s,
+    "history_bytes": check_history_bytes,
+}
+
+
 def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:
     match operation.WhichOneof("kind"):
         case None:
             raise change_invalid("an operation is empty, or of a kind that this version does not know")
-        case "replication_factor":
-            check_replication_factor(operation.replication_factor)
         case "add_nodes":
             check_added_nodes(operation.add_nodes)
             if not dry_run:
@@ -93,6 +112,8 @@ def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:
         case "heal_after_s":
             if operation.heal_after_s:
                 check_heal_after(operation.heal_after_s)
+        case kind if kind in SETTING_CHECKS:
+            SETTING_CHECKS[kind](getattr(operation, kind))
         case "maintenance":
             _check_maintenance(operation.maintenance)
         case kind:
@@ -106,10 +127,14 @@ def _check_maintenance(maintenance: Maintenance) -> None:
         check_node_name(maintenance.node)
 
 
-def _check_compatible_healing(operations: Sequence[ClusterOperation]) -> None:
-    times = {each.heal_after_s for each in operations if each.HasField("heal_after_s")}
-    if len(times) > 1:
-        raise change_invalid(f"conflicting values of heal_after_s: {' and '.join(map(str, sorted(times)))}")
+def _check_compatible_settings(operations: Sequence[ClusterOperation]) -> None:
+    for name in ("heal_after_s", "history_s", "history_bytes"):
+        values = {getattr(each, name) for each in operations if each.WhichOneof("kind") == name}
+        if len(values) > 1:
+            raise change_invalid(f"conflicting values of {name}: {' and '.join(map(str, sorted(values)))}")
+
+
+def _check_compatible_maintenance(operations: Sequence[ClusterOperation]) -> None:
     marks = {(mark.node, mark.host, mark.on) for mark in (each.maintenance for each in operations)}
     for node, host, is_on in sorted(marks):
         if is_on and (node, host, False) in marks:

@@ -15,6 +15,7 @@ from ..output import OutputFormat
 from ..status_polling import wait_until_removed
 from ..views.changes import change_view, plan_view, upgrade_view
 from ..views.cluster import SETTINGS, settings_view
+from .usage import parse_size
 
 if TYPE_CHECKING:
     from ...client import ClusterOperation
@@ -137,17 +138,25 @@ def mark_maintenance(
 
 
 @cluster.subcommand(
-    "set", "ringhold cluster set rf=5", "ringhold cluster set heal_after_s=600", "ringhold cluster set heal_after_s=off"
+    "set",
+    "ringhold cluster set rf=5",
+    "ringhold cluster set heal_after_s=600",
+    "ringhold cluster set heal_after_s=off",
+    "ringhold cluster set history_s=24h history_bytes=1GiB",
 )
 def set_settings(
     options: ClientOptions,
-    settings: Annotated[list[str], argument("NAME=VALUE", "`rf=N`, `heal_after_s=SECONDS` or `heal_after_s=off`.")],
+    settings: Annotated[list[str], argument("NAME=VALUE", "`rf`, `heal_after_s`, `history_s` or `history_bytes`.")],
 ) -> None:
     """Change cluster-wide settings.
 
     `rf` is the replication factor: the number of replicas of each partition, from 1 to 9. `heal_after_s` is how long a
     node must be dead before its replicas are rebuilt elsewhere, from 1 second to 30 days. Give seconds, a duration such
     as 30m, or `off`.
+
+    `history_s` is how long a partition records its changes after its last watcher, from 1 minute to 30 days; the
+    default is 55m. `history_bytes` is the size of the changes that each partition keeps, from 1MiB to 1TiB; the default
+    is 16MiB. A watch can resume only within both.
 
     Like the `node` commands, this returns once the change is committed, and replicas move afterwards. All these changes
     are safe to repeat if their outcome is unknown.
@@ -159,7 +168,7 @@ def set_settings(
 
 def setting_operation(setting: str) -> "ClusterOperation":
     """The operation for NAME=VALUE. Raises UsageError."""
-    from ...client import SetHealAfter, SetReplicationFactor
+    from ...client import SetHealAfter, SetHistory, SetReplicationFactor
 
     name, equals, value = setting.partition("=")
     if not equals:
@@ -170,6 +179,13 @@ def setting_operation(setting: str) -> "ClusterOperation":
         if not is_number:
             raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
         return SetReplicationFactor(int(value))
+    if name == "history_bytes":
+        return SetHistory(bytes_max=parse_size(value))
+    if name == "history_s":
+        try:
+            return SetHistory(duration=int(value) if is_number else parse_duration(value))
+        except InvalidRequest:
+            raise UsageError(f"{setting}: give seconds, or a time such as 24h") from None
     if value == "off":
         return SetHealAfter(None)
     if is_number:  # 0 is what `cluster get` prints for off

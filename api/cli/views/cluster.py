@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
 from ..._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
-from ..errors import runnable
+from ..errors import CommandFailed, runnable
 from ..index_values import index_value_text
 from ..output import (
     OutputView,
@@ -32,7 +32,14 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.text import Text
 
-    from ...client.results import ClusterStatus, ClusterTopology, Explanation, NodeStatus, UnhealthyReplica
+    from ...client.results import (
+        ChangeHistory,
+        ClusterStatus,
+        ClusterTopology,
+        Explanation,
+        NodeStatus,
+        UnhealthyReplica,
+    )
 
 LEADER_NEWS_S_MAX = 5.0
 """`ring` adds a note if the node that answered learned of a leader longer ago than this."""
@@ -44,7 +51,12 @@ CERTIFICATE_S_MIN = 30 * DAY_S
 OUTCOMES_RATIO_MIN = 0.25
 """`status` names the tables of request outcomes that are at least this full."""
 
-SETTINGS = {"rf": "replicas of each partition", "heal_after_s": "until a dead node is vacated"}
+SETTINGS = {
+    "rf": "replicas of each partition",
+    "heal_after_s": "until a dead node is vacated",
+    "history_s": "of changes after the last watcher",
+    "history_bytes": "of changes in each partition",
+}
 
 NO_ANSWER = "no answer"
 STYLES = {
@@ -123,6 +135,8 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     yield from health_lines(status)
     yield from security_lines(status)
     yield from outcome_lines(status)
+    if status.history and status.history.partitions:
+        yield styled(history_text(status.history), "dim")
     if (total := cluster_transactions(status)) and (text := transactions_text(total)):
         yield styled(text, "dim")
     if (backup := status.last_backup) is not None:
@@ -134,6 +148,15 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
             yield styled(f"last point {lag_text(slot.last_point_ms)}, {kept}", "dim")
         if points.standby_point_ms:
             yield styled(f"standby as of {lag_text(points.standby_point_ms)}", "dim")
+
+
+def history_text(history: "ChangeHistory") -> str:
+    """How far back the change history reaches, and how full the fullest one is."""
+    reach = "" if history.reach_s is None else f" reaches back {uptime_text(history.reach_s)}"
+    size = (
+        f"{size_text(history.bytes)}, up to {size_text(history.largest_bytes)} of {size_text(history.bytes_max)} each"
+    )
+    return f"change history of {count_text(history.partitions, 'partition')}{reach}: {size}"
 
 
 def lag_text(point_ms: int) -> str:
@@ -319,7 +342,11 @@ def settings_view(status: "ClusterStatus", only: str | None = None) -> OutputVie
         "rf": (status.replication_factor, status.effective_replication_factor),
         "heal_after_s": (after_s, after_s),
     }
-    names = list(SETTINGS) if only is None else [only]
+    if (history := status.history) is not None:
+        values |= {"history_s": (history.kept_s,) * 2, "history_bytes": (history.bytes_max,) * 2}
+    elif only is not None and only not in values:
+        raise CommandFailed(f"the release of the node that answered has no setting {only}: upgrade it")
+    names = list(values) if only is None else [only]
 
     def table() -> "RenderableType":
         shown = borderless_table("setting", figures=["configured", "effective"])

@@ -27,6 +27,7 @@ from .._core.cluster_operations import (
     RecommissionNode,
     RemoveNode,
     SetHealAfter,
+    SetHistory,
     SetMaintenance,
     SetReplicationFactor,
     UncordonNode,
@@ -134,6 +135,15 @@ class AsyncAdmin:
     async def set_heal_after(self, duration: Duration | None, *, timeout: Duration | None = None) -> ClusterChange:
         """Sets how long a node must be dead before its replicas are rebuilt elsewhere. None disables healing."""
         return await self.change(SetHealAfter(duration), timeout=timeout)
+
+    async def set_history(
+        self, *, duration: Duration | None = None, bytes_max: int | None = None, timeout: Duration | None = None
+    ) -> ClusterChange:
+        """Sets for how long a partition records changes after its last watcher, and how many bytes of them it keeps.
+
+        A setting that is None stays as it is. See `SetHistory` for the limits.
+        """
+        return await self.change(SetHistory(duration=duration, bytes_max=bytes_max), timeout=timeout)
 
     async def set_maintenance(
         self, node: str | None = None, *, host: str | None = None, on: bool, timeout: Duration | None = None

@@ -22,6 +22,9 @@ from . import timers
 from .connections import AsyncConnections, AsyncSignal
 
 RETRY_PAUSE_S = 1.0
+CHECKPOINT_INTERVAL_S = 1.0
+"""Nodes report the progress of a quiet watch about this often."""
+
 PROGRESS_POLL_S = 0.05
 """How often a look-ahead polls, because a token that advances without a change wakes no reader."""
 
@@ -70,6 +73,9 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
     def token(self) -> bytes:
         """The position after the last change returned. Pass it to `watch` to resume exactly there.
 
+        It also advances while the watch is quiet, past the changes of other keys. These push an old token out of the
+        history, so save it regularly; see `with_checkpoints`.
+
         With `with_present`, the token is empty until the initial load is complete, because that load cannot be resumed.
         """
         token = self._connections.watches.token_of(self._state)
@@ -113,16 +119,38 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         """
         return await self._read(now_s() + check_seconds("wait", wait), self._timeout_s)
 
+    async def with_checkpoints(self) -> AsyncIterator[Change[Value, Key] | None]:
+        """Yields the changes as iterating over the watch does, and None whenever it is time to save `token`.
+
+        None comes at the start, and then about once a second if the token has advanced, with or without changes. So a
+        consumer of keys that rarely change can resume after a restart too. The token is never empty at that point.
+        """
+        offered, due_at = b"", -inf
+        while not self._state.is_closed:
+            if now_s() >= due_at:
+                if (token := self.token) and token != offered:
+                    offered = token
+                    yield None
+                due_at = now_s() + CHECKPOINT_INTERVAL_S
+            if (change := await self._next_until(due_at)) is not None:
+                yield change
+
     async def __anext__(self) -> Change[Value, Key]:
         while not self._state.is_closed:
+            if (change := await self._next_until(inf)) is not None:
+                return change
+        raise StopAsyncIteration
+
+    async def _next_until(self, deadline: float) -> Change[Value, Key] | None:
+        """The next change of an iteration. None at the `deadline`, or once the watch is closed."""
+        while not self._state.is_closed:
             try:
-                if (change := await self._read(inf, inf if self._outlasts_failures else self._timeout_s)) is not None:
-                    return change
+                return await self._read(deadline, inf if self._outlasts_failures else self._timeout_s)
             except TRANSIENT_ERRORS:  # the node has too many watches, or a present page has failed; nothing is lost
                 if not self._outlasts_failures:
                     raise
                 await timers.sleep(RETRY_PAUSE_S)
-        raise StopAsyncIteration
+        return None
 
     async def _read(self, deadline: float, timeout_s: float) -> Change[Value, Key] | None:
         self._check_readable()

@@ -78,6 +78,18 @@ class SetHealAfter:
     duration: Duration | None
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SetHistory:
+    """Sets how much of its changes each partition keeps for watches. A setting that is None stays as it is.
+
+    `duration` is how long a partition records changes after its last watcher: whole seconds, 1 minute to 30 days.
+    `bytes_max` is the size of the changes that it keeps, from 1 MiB to 1 TiB. Each of its replicas stores them.
+    """
+
+    duration: Duration | None = None
+    bytes_max: int | None = None
+
+
 @dataclass(frozen=True, slots=True)
 class SetMaintenance:
     """Turns maintenance mode on or off for a `node`, or for all nodes on a `host`.
@@ -92,6 +104,6 @@ class SetMaintenance:
 
 
 ClusterOperation: TypeAlias = (
-    NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel | SetHealAfter | SetMaintenance
+    NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel | SetHealAfter | SetHistory | SetMaintenance
 )
 """What `Admin.change` takes."""

@@ -35,6 +35,8 @@ from ..._internal.wire.changes import (
     check_added_nodes,
     check_change,
     check_heal_after,
+    check_history_bytes,
+    check_history_s,
     check_host,
     check_node_name,
     check_replication_factor,
@@ -49,6 +51,7 @@ from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, S
 from ..results import (
     BackupSlot,
     Change,
+    ChangeHistory,
     ChangeKind,
     ClusterTopology,
     CompletedBackup,
@@ -90,6 +93,7 @@ from .cluster_operations import (
     NodeOperation,
     RaiseFeatureLevel,
     SetHealAfter,
+    SetHistory,
     SetMaintenance,
     SetReplicationFactor,
 )
@@ -164,10 +168,26 @@ def resolve_request(
 def change_request(operations: Iterable[ClusterOperation], dry_run: bool) -> cluster_pb2.ChangeRequest:
     """Builds the request of `Admin.change`. Raises InvalidRequest for invalid or contradictory operations."""
     request = cluster_pb2.ChangeRequest(
-        operations=map(operation_of, operations), dry_run=check_bool("dry_run", dry_run)
+        operations=[message for each in operations for message in operations_of(each)],
+        dry_run=check_bool("dry_run", dry_run),
     )
     check_change(request)
     return request
+
+
+def operations_of(operation: ClusterOperation) -> list[cluster_pb2.ClusterOperation]:
+    if not isinstance(operation, SetHistory):
+        return [operation_of(operation)]
+    messages = []
+    if operation.duration is not None:
+        check_history_s(seconds := check_seconds("duration", operation.duration))
+        messages.append(cluster_pb2.ClusterOperation(history_s=int(seconds)))
+    if operation.bytes_max is not None:
+        check_history_bytes(check_int("bytes_max", operation.bytes_max))
+        messages.append(cluster_pb2.ClusterOperation(history_bytes=operation.bytes_max))
+    if not messages:
+        raise InvalidRequest(Reason.CHANGE_INVALID, "give the duration of the history, its bytes_max, or both")
+    return messages
 
 
 def operation_of(operation: ClusterOperation) -> cluster_pb2.ClusterOperation:
@@ -568,6 +588,7 @@ NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
     for kind in (
         BackupSlot,
+        ChangeHistory,
         CompletedBackup,
         ContinuousBackup,
         ExpiringUser,

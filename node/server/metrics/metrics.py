@@ -18,6 +18,7 @@ from prometheus_client import ProcessCollector
 from .... import __version__
 from ....api.errors import Reason
 from ....api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
+from ....api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
 from ....gossip.core.member import MemberState
 from ....ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
 from ...admin.expiring_tokens import expiring_users_by_day
@@ -32,6 +33,7 @@ from ...rebalance.healing_rules import BLOCKING_REASONS
 from ...replication.leader_transfer import BLOCKERS
 from ...runtime.clock import Clock, wall_clock_ms
 from ...runtime.event_loop import idle_s
+from ...statemachine.contract import StateMachine
 from ...storage.engine import Engine
 from ...storage.replica_records import DAMAGED, GONE, INSTALLING
 from ..admission.admission import Admission
@@ -86,6 +88,7 @@ class NodeCollector:
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
             (self._transactions(described.transactions), self._quotas(), self._credentials(described)),
+            (history_metrics(described, node.replication.replica_set.state_machines.values()),),
             (healing_metrics(topology, node.rebalancing.healer, node.rebalancing.healing_forecast),),
         )
         for section in sections:
@@ -430,6 +433,18 @@ def transfer_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
 
 def partition_label(copy: CopyState) -> str:
     return "system" if copy.group == SYSTEM_GROUP else str(partition_of_group(copy.group))
+
+
+def history_metrics(described: DescribeReply, machines: Iterable[StateMachine]) -> Iterable[Family]:
+    """The metrics of the change history. `machines` are those of all replicas on the node."""
+    size = sum(each.state.history_bytes + each.state.history_dropped_bytes for each in machines)
+    yield gauge(
+        "ringhold_history_bytes", "Changes that the node's replicas keep for watches, each at least 1 KiB.", size
+    )
+    led = ChangeHistory.FromString(described.history)
+    reach = "How far back the shortest change history reaches in partitions that the node leads; absent without one."
+    if led.HasField("reach_s"):
+        yield gauge("ringhold_history_reach_seconds", reach, led.reach_s)
 
 
 def healing_metrics(topology: Topology | None, healer: Healer, forecast: HealingForecast) -> Iterable[Family]:

@@ -166,7 +166,7 @@ def check_group(engine: Engine, group: int) -> list[str]:
         "keys": len(rows),
         "expiring_keys": len(expiries),
         "bytes": sum(record_bytes(key, encode_content(row.value, row.indexes)) for key, row in rows),
-        "history_changes": len(rows_of_kind(engine, Kind.HISTORY, group)),
+        "history_changes": len(rows_of_kind(engine, Kind.HISTORY, group)) - state.history_dropped_changes,
         "prepared_parts": len(rows_of_kind(engine, Kind.PREPARED, group)),
         "decisions": len(rows_of_kind(engine, Kind.DECISION, group)),
         "claims": len(rows_of_kind(engine, Kind.CLAIM, group)),

@@ -82,6 +82,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "cordon": {"node": "a"},
     "uncordon": {"node": "a"},
     "set_heal_after": {"duration": 600},
+    "set_history": {"duration": 600, "bytes_max": 2**20},
     "set_maintenance": {"node": "a", "on": True},
     "set_replication_factor": {"number": 3},
     "explain": {"key": "k"},

@@ -43,6 +43,7 @@ OPERANDS = {
     Operand.EDITS: encode_edited(NEW_VALUE, Edited([]), upsert=False, replaces_ttl=True),
     Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(NEW_VALUE),
     Operand.ENTRIES: bytes(8) + encode_derived([("name", b"value")]),
+    Operand.TERMS: operations.HISTORY_TERMS.pack(True, 1, 1, 2**20),
 }
 OWN_OPERANDS = {
     operations.DELETE_MATCHING: b"",  # without conditions, every record matches
@@ -91,7 +92,8 @@ def test_the_kinds_keep_their_numbers() -> None:
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
         "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE "
-        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT STANDBY_STEP CHECK_RANGES NOTE"
+        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT STANDBY_STEP CHECK_RANGES NOTE "
+        "LIMIT_HISTORY"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}

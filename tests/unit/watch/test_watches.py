@@ -207,9 +207,9 @@ async def test_a_watcher_that_is_too_far_behind_is_told(is_followed: bool, monke
 @virtual_time
 async def test_changes_are_recorded_only_for_watchers(monkeypatch: pytest.MonkeyPatch) -> None:
     """As long as there are any, and some time longer."""
+    monkeypatch.setattr(history, "HISTORY_KEPT_MS", 3_000)
     for module in (history, local_history):
-        monkeypatch.setattr(module, "HISTORY_KEPT_MS", 3_000)
-    monkeypatch.setattr(local_history, "RENEW_AFTER_MS", 1_000)
+        monkeypatch.setattr(module, "RENEW_AFTER_MS", 1_000)
     async with small_cluster("a") as cluster:
         engine, write = cluster.nodes["a"].engine, SetRequest(key=cluster.key_in(0))
         await cluster.store(write)

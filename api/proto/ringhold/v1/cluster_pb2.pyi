@@ -250,7 +250,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing", "copies", "system_voters", "expiring_users")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing", "copies", "system_voters", "expiring_users", "history")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +270,7 @@ class StatusResponse(_message.Message):
     COPIES_FIELD_NUMBER: _ClassVar[int]
     SYSTEM_VOTERS_FIELD_NUMBER: _ClassVar[int]
     EXPIRING_USERS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -289,7 +290,26 @@ class StatusResponse(_message.Message):
     copies: _containers.RepeatedCompositeFieldContainer[ReplicaCopy]
     system_voters: _containers.RepeatedScalarFieldContainer[str]
     expiring_users: _containers.RepeatedCompositeFieldContainer[ExpiringUser]
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[ReplicaCopy, _Mapping]]] = ..., system_voters: _Optional[_Iterable[str]] = ..., expiring_users: _Optional[_Iterable[_Union[ExpiringUser, _Mapping]]] = ...) -> None: ...
+    history: ChangeHistory
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[ReplicaCopy, _Mapping]]] = ..., system_voters: _Optional[_Iterable[str]] = ..., expiring_users: _Optional[_Iterable[_Union[ExpiringUser, _Mapping]]] = ..., history: _Optional[_Union[ChangeHistory, _Mapping]] = ...) -> None: ...
+
+class ChangeHistory(_message.Message):
+    __slots__ = ("kept_s", "bytes_max", "partitions", "bytes", "largest_bytes", "reach_s", "shortest_partition")
+    KEPT_S_FIELD_NUMBER: _ClassVar[int]
+    BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    LARGEST_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REACH_S_FIELD_NUMBER: _ClassVar[int]
+    SHORTEST_PARTITION_FIELD_NUMBER: _ClassVar[int]
+    kept_s: int
+    bytes_max: int
+    partitions: int
+    bytes: int
+    largest_bytes: int
+    reach_s: float
+    shortest_partition: int
+    def __init__(self, kept_s: _Optional[int] = ..., bytes_max: _Optional[int] = ..., partitions: _Optional[int] = ..., bytes: _Optional[int] = ..., largest_bytes: _Optional[int] = ..., reach_s: _Optional[float] = ..., shortest_partition: _Optional[int] = ...) -> None: ...
 
 class ExpiringUser(_message.Message):
     __slots__ = ("name", "expires_in_s")
@@ -382,7 +402,7 @@ class ChangeRequest(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ...) -> None: ...
 
 class ClusterOperation(_message.Message):
-    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "heal_after_s", "maintenance")
+    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "heal_after_s", "maintenance", "history_s", "history_bytes")
     DECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     RECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -393,6 +413,8 @@ class ClusterOperation(_message.Message):
     RAISE_FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     HEAL_AFTER_S_FIELD_NUMBER: _ClassVar[int]
     MAINTENANCE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_S_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_BYTES_FIELD_NUMBER: _ClassVar[int]
     decommission: str
     recommission: str
     remove: str
@@ -403,7 +425,9 @@ class ClusterOperation(_message.Message):
     raise_feature_level: bool
     heal_after_s: int
     maintenance: Maintenance
-    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., heal_after_s: _Optional[int] = ..., maintenance: _Optional[_Union[Maintenance, _Mapping]] = ...) -> None: ...
+    history_s: int
+    history_bytes: int
+    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., heal_after_s: _Optional[int] = ..., maintenance: _Optional[_Union[Maintenance, _Mapping]] = ..., history_s: _Optional[int] = ..., history_bytes: _Optional[int] = ...) -> None: ...
 
 class Maintenance(_message.Message):
     __slots__ = ("node", "host", "on")

@@ -838,18 +838,20 @@ class HistoryRequest(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[int]] = ..., after: _Optional[_Iterable[int]] = ..., wait: bool = ...) -> None: ...
 
 class GroupHistory(_message.Message):
-    __slots__ = ("group", "revision", "compacted", "changes", "catalogs_adopted")
+    __slots__ = ("group", "revision", "compacted", "changes", "catalogs_adopted", "end")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
     group: int
     revision: int
     compacted: int
     changes: _containers.RepeatedScalarFieldContainer[bytes]
     catalogs_adopted: int
-    def __init__(self, group: _Optional[int] = ..., revision: _Optional[int] = ..., compacted: _Optional[int] = ..., changes: _Optional[_Iterable[bytes]] = ..., catalogs_adopted: _Optional[int] = ...) -> None: ...
+    end: int
+    def __init__(self, group: _Optional[int] = ..., revision: _Optional[int] = ..., compacted: _Optional[int] = ..., changes: _Optional[_Iterable[bytes]] = ..., catalogs_adopted: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class HistoryReply(_message.Message):
     __slots__ = ("groups", "leader_hints")
@@ -1098,7 +1100,7 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "catching_up", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "authority_expires_in_s", "certificate_lacks_host", "certificate_error", "insecure", "is_open", "feature_level_max", "healing", "healing_shortage", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "journal_bytes", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s", "has_outdated_rules", "clock_skew_s", "stop_phase")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "catching_up", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "authority_expires_in_s", "certificate_lacks_host", "certificate_error", "insecure", "is_open", "feature_level_max", "healing", "healing_shortage", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "journal_bytes", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s", "has_outdated_rules", "clock_skew_s", "stop_phase", "history")
     class CatchingUpEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -1157,6 +1159,7 @@ class DescribeReply(_message.Message):
     HAS_OUTDATED_RULES_FIELD_NUMBER: _ClassVar[int]
     CLOCK_SKEW_S_FIELD_NUMBER: _ClassVar[int]
     STOP_PHASE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_FIELD_NUMBER: _ClassVar[int]
     led_groups: _containers.RepeatedCompositeFieldContainer[LedGroup]
     replicas: int
     keys: int
@@ -1201,7 +1204,8 @@ class DescribeReply(_message.Message):
     has_outdated_rules: bool
     clock_skew_s: float
     stop_phase: StopPhase
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., catching_up: _Optional[_Mapping[int, int]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., healing_shortage: _Optional[str] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ..., has_outdated_rules: bool = ..., clock_skew_s: _Optional[float] = ..., stop_phase: _Optional[_Union[StopPhase, str]] = ...) -> None: ...
+    history: bytes
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., catching_up: _Optional[_Mapping[int, int]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., healing_shortage: _Optional[str] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ..., has_outdated_rules: bool = ..., clock_skew_s: _Optional[float] = ..., stop_phase: _Optional[_Union[StopPhase, str]] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")
