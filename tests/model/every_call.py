@@ -6,6 +6,7 @@ a text after a comma tells several uses of one method apart.
 
 import json
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -169,6 +170,16 @@ async def see_change(scene: Scene, *, spans_fault: bool = False) -> bool:
         return bool((await watch.poll(10)).version == version)
 
 
+async def see_checkpoints(scene: Scene) -> bool:
+    async with await scene.store.watch(scene.free_key) as watch, aclosing(watch.with_checkpoints()) as changes:
+        is_first_a_checkpoint = await anext(changes) is None
+        await scene.fault()
+        version = await scene.store.set(scene.free_key, "1")
+        while (change := await anext(changes)) is None:
+            assert watch.token
+        return is_first_a_checkpoint and change.version == version
+
+
 async def see_present(scene: Scene) -> bool:
     async with await scene.client.watch(scene.key, with_present=True) as watch:
         return (await anext(watch)).key == scene.key.encode()
@@ -297,6 +308,7 @@ USES = {
     "AsyncClient.whoami": Use(lambda s: s.client.whoami()),
     "AsyncView.keys": Use(lambda s: length(s.store.keys(prefix=s.prefix)), RECORDS),
     "AsyncWatch.poll": Use(partial(see_change, spans_fault=True), spans_fault=True),
+    "AsyncWatch.with_checkpoints": Use(see_checkpoints, spans_fault=True),
     "AsyncClient.query, of two pages": Use(turn_page, RECORDS, spans_fault=True),
     "AsyncResults.exists": Use(lambda s: s.client.scan(prefix=s.prefix).exists(), True),
     "AsyncQuery.first": Use(lambda s: s.query.first()),

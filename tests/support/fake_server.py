@@ -283,7 +283,7 @@ class FakeCluster:
         kind = str(change.WhichOneof("kind"))
         if kind == "replication_factor":
             self.replication_factor = change.replication_factor
-        elif kind not in {"add_nodes", "heal_after_s", "maintenance"}:
+        elif kind not in {"add_nodes", "heal_after_s", "history_s", "history_bytes", "maintenance"}:
             self._apply_node_operation(kind, getattr(change, kind), dry_run)
 
     def _apply_node_operation(self, kind: str, name: str, dry_run: bool) -> None:

@@ -1,6 +1,8 @@
 """Watches on real nodes: the stream for other languages, and the client's iterator through failures."""
 
 import asyncio
+import json
+import re
 import signal
 from collections.abc import Sequence
 from itertools import islice
@@ -9,7 +11,7 @@ from typing import Any
 
 import grpc
 import pytest
-from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, Right, Role, Set, Unavailable
 from ringhold.api._internal.wire.channels import open_channel
@@ -108,3 +110,28 @@ def test_watches_survive_a_deletion_that_is_larger_than_the_history(shared_one: 
             client.set("{large}last", "v")
             assert [change.key for change in islice(own, len(keys))] == keys
             assert next(other).key == b"{large}last"
+
+
+def test_the_settings_of_the_history_outlast_a_restart_and_its_reach_is_shown(tmp_path: Path) -> None:
+    """By `cluster get`, `status` and the metrics."""
+    with running_nodes(node_processes(tmp_path, 1)) as (node,):
+
+        def command(*words: str) -> str:
+            ended = run_ringhold(*words, "--endpoints", node.grpc)
+            assert ended.returncode == 0, ended.stderr
+            return ended.stdout
+
+        command("cluster", "set", "history_s=7d", "history_bytes=2GiB")
+        with Client(node.grpc) as client, client.watch("k") as watch:
+            client.set("k", "v")
+            assert next(watch).key == b"k"
+        assert node.terminate() == 0
+        node.start()
+        wait_until(node.is_ready, "the node is ready")
+        settings = json.loads(command("cluster", "get", "-o", "json"))
+        assert [settings[name]["configured"] for name in ("history_s", "history_bytes")] == [604_800, 2**31]
+        shown = command("status", "-o", "table")
+        assert re.search(r"change history of 1 partition reaches back \d+s: 1.0 KiB", shown), shown
+        metrics = dict(re.findall(r"^ringhold_history_(\w+) (.+)", metrics_of(node), re.MULTILINE))
+        assert float(metrics["bytes"]) == 1_024
+        assert 0 < float(metrics["reach_seconds"]) < 600

@@ -17,8 +17,10 @@ from ringhold.node.statemachine.operations import (
     CHECK,
     CHECK_VALUE,
     DELETE_RANGE,
+    HISTORY_TERMS,
     KEEP_ELASTIC_HISTORY,
     KEEP_HISTORY,
+    LIMIT_HISTORY,
     NOTE,
     OUTCOME_SWEEP,
     READ,
@@ -64,9 +66,11 @@ def operation(choices: Choices) -> bytes:
         case 6:
             return encode_operation(TRANSACT, key, BRANCH_SIZES.pack(choices.byte() % 3, choices.byte() % 3))
         case 7:
-            return encode_operation(
-                choices.pick((KEEP_HISTORY, DELETE_RANGE, KEEP_ELASTIC_HISTORY, NOTE)), key, choices.octets()
-            )
+            kind = choices.pick((KEEP_HISTORY, DELETE_RANGE, KEEP_ELASTIC_HISTORY, NOTE, LIMIT_HISTORY))
+            if kind == LIMIT_HISTORY:
+                terms = [choices.number(64) >> choices.byte() % 64 for _ in range(3)]
+                return encode_operation(kind, key, HISTORY_TERMS.pack(choices.byte() % 2, *terms))
+            return encode_operation(kind, key, choices.octets())
         case _:
             value = choices.pick((b"7", choices.octets()))
             entries = [(choices.text(), choices.octets()) for _ in range(choices.byte() % 4)]

@@ -5,6 +5,7 @@ To add an operation on the shared documents, see `DocumentClient`. Anything else
 """
 
 import asyncio
+import random
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
@@ -12,12 +13,14 @@ from dataclasses import replace
 from math import inf
 from typing import Any, ClassVar
 
+from ringhold.api._internal.wire import changes as change_checks
 from ringhold.api.errors import Conflict
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
 from ringhold.node.rebalance import healing_rules
 from ringhold.node.replication import disk_health
+from ringhold.node.statemachine import history
 from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY, load_catalog
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
@@ -25,6 +28,8 @@ from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
+from ringhold.node.watch import local_history
+from ringhold.ring import topology as topology_rules
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState, group_of_partition, partition_of_group
 
 from ..checkers.backup_ledger import BackupLedger
@@ -72,7 +77,7 @@ from .plain_workload import PlainClient, RetryingClient
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .squad_workload import Clubs, Coach, Secretary
-from .swarm import Draw, Shrunk
+from .swarm import Draw, Shrunk, constants
 from .transaction_scenario import run_restores, wait_until_none_left
 from .transaction_workload import LIST_PREFIX, Banker, ListClient, Lists, check_addresses, check_balances, elements_in
 from .watchers import HISTORY_BYTES, ChangeSizes, Watcher, check_mutations, check_sequence
@@ -396,6 +401,60 @@ class Watches(Watching):
     def __init__(self, cluster: MixedCluster) -> None:
         everything = Watcher(WatchRequest(prefix=b"", with_previous=True), lambda _: True, 0.5)
         super().__init__(cluster, [everything], Observations())
+
+
+class HistorySettings(Activity):
+    """The history grows, lapses and shrinks in steps. In the end, each partition has the settings and no more rows."""
+
+    shrunk = (
+        *FAST_SNAPSHOTS,
+        (seams.HISTORY_BYTES_MAX, lambda _: 32 * 1024),
+        *constants("STEP_BYTES", 4 * CHANGE_BYTES_MIN, history),
+        *constants("RENEW_AFTER_MS", 2_000, history, local_history),
+        *constants("HISTORY_S_RANGE", (1, 86_400), topology_rules, change_checks),
+        *constants("HISTORY_BYTES_RANGE", (1, 2**20), topology_rules, change_checks),
+    )
+
+    async def start(self) -> None:
+        self._changing = asyncio.ensure_future(self._change(self._simulator._derived_rng()))
+
+    async def _change(self, rng: random.Random) -> None:
+        while True:
+            time, size = rng.choice([1, 5, 86_400]), rng.choice([4, 24, 96]) * CHANGE_BYTES_MIN
+            change = rng.choice([ClusterOperation(history_s=time), ClusterOperation(history_bytes=size)])
+            if newest_topology(self._simulator.machines):
+                await self._simulator.membership._try_change(change)
+            if rng.random() < 0.4 and (ready := [each for each in self._simulator.machines if each.is_ready]):
+                self._watch_briefly(rng.choice(ready))
+            await asyncio.sleep(rng.uniform(0, 3))
+
+    @staticmethod
+    def _watch_briefly(machine: machines.Machine) -> None:
+        following = machine.node.gateway.watches.feed.follow(GROUPS)
+        machine.process.run(machine.node.supervisor.spawn_request, "watching", following, lambda: None)
+
+    async def settle(self) -> None:
+        end_task(self._changing)
+
+    async def stop(self) -> None:
+        def unfinished() -> object:
+            terms = history.terms_in(newest_topology(self._simulator.machines))
+            states = {
+                (name, group): load_state(engine, group)
+                for group, engines in self._simulator._replicas().items()
+                for name, engine in engines.items()
+            }
+            return [
+                place
+                for place, state in states.items()
+                if state.history_dropped_changes
+                or (terms and state.history_until_ms and state.history_kept_ms != terms.kept_ms)
+                or (terms and state.history_bytes_max > terms.bytes_max)
+            ]
+
+        await self._simulator._wait_until_none(
+            unfinished, HEALING_S_MAX, "after the last change, a history is outdated in"
+        )
 
 
 class Applications(Watching):
@@ -850,6 +909,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "registers": Registers,
     "plain_service": PlainService,
     "watches": Watches,
+    "history_settings": HistorySettings,
     "applications": Applications,
     "record_model": RecordModel,
     "quotas": Quotas,  # before the documents, whose last writes must succeed

@@ -103,6 +103,7 @@ FEATURES: Mapping[str, Feature] = {
     "request_ids": Feature(0.7, needs=("retry_policy",)),
     "batch_ids": Feature(0.5, needs=("batches",)),
     "set_many": Feature(0.4, needs=("batches",)),
+    "history_settings": Feature(0.3, excludes=("applications",)),  # these check their losses against one size
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -138,6 +139,7 @@ Other clients have their own keys, but share the partitions, backups, watches an
 These features affect the whole cluster:
 
 * `backups`, `watches`: clients back up all keys while a chain of numbers is written, or watch all keys.
+* `history_settings`: the time and the size of the change history rise and fall, and it is watched now and then.
 * `continuous_backup`: an archiver takes restore points, reads their changes, and forgets some as if it had crashed.
 * `freezes`: a second archiver freezes the cluster, takes a final restore point, and unfreezes the cluster.
 * `impatient_callers`: some attempts have a deadline of milliseconds, and some attempts and calls are cancelled.

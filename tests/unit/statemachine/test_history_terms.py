@@ -57,7 +57,7 @@ class Recording(Group):
         return left
 
     def restore(self, floor: int) -> None:
-        self.apply(encode_backup_command(BackupCommand(revision_floor=floor)))
+        self.apply(encode_backup_command(BackupCommand(revision_floor=floor, restore_id=bytes(16))))
 
 
 def test_a_history_keeps_the_logged_size_for_the_logged_time() -> None:
