@@ -7,7 +7,7 @@ import sys
 from typing import NoReturn
 
 try:
-    from .node.runtime.garbage_collector import collect_rarely
+    from .node.runtime.garbage_collector import collect_rarely, skip_final_collections
     from .node.runtime.signals import prepare_for_signals
 except ModuleNotFoundError as missing:  # in ringhold-client, whose error says what to install
     sys.exit(f"ringhold: {missing}")
@@ -23,7 +23,10 @@ def run() -> NoReturn:
         sys.exit(f"ringhold: {conflict}")
     from .node.cli.app import run as run_command
 
-    run_command()
+    try:
+        run_command()
+    finally:
+        skip_final_collections()
 
 
 if __name__ == "__main__":

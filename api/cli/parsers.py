@@ -9,6 +9,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from .._internal.durations import duration_of
+from .plain_values import convert_plain_values
 
 PANEL = "Common options"
 
@@ -64,6 +65,22 @@ def flags_of(name: str) -> list[str]:
     return [f"--{name.replace('_', '-')}", *(["-o"] if name == "output" else [])]
 
 
+def command_name(arguments: Sequence[str]) -> str | None:
+    """The first word of a command line that is neither a common option nor its value.
+
+    >>> command_name(["-o", "json", "--timeout=5", "get", "k"]), command_name(["--local", "get"])
+    ('get', None)
+    """
+    flags = {flag for name in SHARED_OPTIONS for flag in flags_of(name)}
+    words = iter(arguments)
+    for word in words:
+        if word in flags:
+            next(words, None)
+        elif word.partition("=")[0] not in flags:
+            return word
+    return None
+
+
 def shared_option(name: str, **more: Any) -> Any:
     """The option of a command. `more` are arguments of `typer.Option`."""
     metavar, summary, details = SHARED_OPTIONS[name]
@@ -100,6 +117,10 @@ def seconds_parser(minimum: float, maximum: float = inf) -> Callable[[str | floa
 
 class CommandGroup(TyperGroup):
     """Passes the common options to the subcommand, before the subcommand's own options."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        convert_plain_values(self.get_params(ctx))
+        return super().parse_args(ctx, args)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
         name, command, own = super().resolve_command(ctx, args)
@@ -160,6 +181,7 @@ class Command(TyperCommand):
     """Refuses different values for an option that takes one. Typer would keep the last, and drop a filter or a name."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        convert_plain_values(self.get_params(ctx))
         parser = self.make_parser(ctx)
         options: list[Any] = [each for each in self.get_params(ctx) if each.param_type_name == "option"]
         single = [each for each in options if not (each.is_flag or each.multiple or each.opts[0] in OVERRIDABLE)]

@@ -1,86 +1,98 @@
 """Combines the commands into one command line, and defines `shell`, which runs the others.
 
+A command line loads only the module of its command.
 Slow imports (grpc, NodeConfig, aiohttp, Rich) are made by the commands that need them. See docs/reference/cli.md.
 """
 
 import math
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from itertools import chain
+from importlib import import_module
 from pathlib import Path
 from typing import Annotated, Any, cast
 
 import typer
 
-from .commands import (
-    access,
-    aggregates,
-    bench,
-    bulk,
-    changes,
-    cluster,
-    continuous_backups,
-    indexes,
-    patches,
-    planned_queries,
-    queries,
-    records,
-    scrub,
-    top,
-    transactions,
-    usage,
-    watches,
-)
 from .declarations import Commands, examples, option, with_shared_options
 from .errors import AbortCode, ExitCode, UsageError
 from .notes import warnings_as_notes
 from .options import ClientOptions
-from .parsers import CommandGroup
+from .parsers import CommandGroup, command_name
 
 CommandLineError = cast("type[typer.BadParameter]", typer.BadParameter.__mro__[2])
 """The ClickException of the Click that Typer uses, which is either Typer's own copy or the package."""
 
+RECORD_MODULES = {
+    "records": ("set", "get", "delete", "incr", "touch", "resolve"),
+    "patches": ("patch", "patch-matches", "patch-first"),
+    "queries": ("scan", "count", "find", "delete-matches", "indexes"),
+    "planned_queries": ("query",),
+    "aggregates": ("aggregate",),
+    "indexes": ("index",),
+    "transactions": ("txn",),
+    "watches": ("watch",),
+    "bulk": ("import", "export"),
+}
+CLUSTER_MODULES = {
+    "cluster": ("health", "status", "ring", "explain"),
+    "top": ("top",),
+    "usage": ("du", "quota"),
+    "changes": ("plan", "node", "cluster"),
+    "access": ("whoami", "user", "role", "token"),
+    "continuous_backups": ("backup",),
+    "scrub": ("scrub",),
+    "bench": ("bench",),
+}
+"""The modules in commands/ in the order of the help, with the commands and groups of their `app`."""
+
+COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan", "expire": "touch", "dbsize": "count"}
+"""Commands of etcdctl and redis-cli, and what an error message suggests for them."""
+
 
 class CommandLine:
-    """The `ringhold` command line: the client commands, followed in the help by `further` ones."""
+    """The `ringhold` command line: the client commands, followed in the help by those of the `further` modules."""
 
-    def __init__(self, *further: typer.Typer) -> None:
-        shell = Commands(records.PANEL)
+    def __init__(self, further: Mapping[str, Sequence[str]]) -> None:
+        self._shell = Commands("Records")
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
-        shell.subcommand("shell", *lines)(self._run_shell)
-        with_records = (
-            records,
-            patches,
-            queries,
-            planned_queries,
-            aggregates,
-            indexes,
-            transactions,
-            watches,
-            bulk,
-        )
-        for_records = (module.app for module in with_records)
-        for_clusters = (
-            module.app for module in (cluster, top, usage, changes, access, continuous_backups, scrub, bench)
-        )
-        self._parts = (*for_records, shell, *for_clusters, *further)
+        self._shell.subcommand("shell", *lines)(self._run_shell)
+        self.names_by_module = {
+            **{f"{__package__}.commands.{module}": names for module, names in RECORD_MODULES.items()},
+            __name__: ("shell",),
+            **{f"{__package__}.commands.{module}": names for module, names in CLUSTER_MODULES.items()},
+            **further,
+        }
+        self._modules = {name: module for module, names in self.names_by_module.items() for name in names}
         self._parsers: dict[str | None, Any] = {}
-        self.app = application(*self._parts)
+
+    def commands_in(self, module: str) -> typer.Typer:
+        return self._shell if module == __name__ else cast("typer.Typer", import_module(module).app)
+
+    @property
+    def app(self) -> typer.Typer:
+        """The application with all commands."""
+        return application(*map(self.commands_in, self.names_by_module))
 
     def parser_for(self, name: str | None) -> Any:
-        """The parser for command lines that start with `name`. It has only this command, so that it is built fast."""
-        commands = chain.from_iterable(part.registered_commands for part in self._parts)
-        alone = typer.Typer()
-        alone.registered_commands += [command for command in commands if command.name == name]
-        name = name if alone.registered_commands else None
+        """The parser for the command or group `name`. It has only that one, so that it is built fast."""
+        name = name if name in self._modules else None
         if name not in self._parsers:
-            self._parsers[name] = typer.main.get_command(application(alone) if name else self.app)
+            self._parsers[name] = typer.main.get_command(self.app if name is None else self._app_with_only(name))
         return self._parsers[name]
+
+    def _app_with_only(self, name: str) -> typer.Typer:
+        declared, alone = self.commands_in(self._modules[name]), typer.Typer()
+        alone.registered_commands += [each for each in declared.registered_commands if each.name == name]
+        groups = declared.registered_groups
+        alone.registered_groups += [
+            each for each in groups if each.typer_instance and each.typer_instance.info.name == name
+        ]
+        return application(alone)
 
     def run(self, arguments: Sequence[str], shell: ClientOptions | None = None) -> int:
         """Run a command line, perhaps that of a `shell`, and return its exit code. Raises UsageError if it is wrong."""
-        parser = self.parser_for(arguments[0] if arguments else None)
+        parser = self.parser_for(command_name(arguments))
         try:
             with warnings_as_notes():
                 code = parser.main(list(arguments), prog_name="ringhold", standalone_mode=False, obj=shell)
@@ -88,7 +100,7 @@ class CommandLine:
             message = error.format_message()
             if not arguments or not message:  # the help was printed instead
                 return ExitCode.USAGE
-            if meant := records.COMMAND_BY_HABIT.get(arguments[0]):
+            if meant := COMMAND_BY_HABIT.get(arguments[0]):
                 raise UsageError(f"there is no command {arguments[0]!r}; use `ringhold {meant}`") from error
             command = error.ctx.command_path if error.ctx else "ringhold"
             raise UsageError(f"{message.rstrip('.')} (see `{command} --help`)") from error

@@ -3,6 +3,7 @@
 `__all__` is the one list of public names, and `ringhold` offers the same. The modules below this one are private.
 """
 
+from importlib import import_module as _import_module
 from typing import TYPE_CHECKING
 
 from ...ring.access import (
@@ -45,14 +46,6 @@ from ..errors import (
     Unavailable,
     Unsupported,
 )
-from ._async.admin import AsyncAdmin
-from ._async.client import AsyncClient
-from ._async.iterators import AsyncMatches, AsyncResults
-from ._async.queries import AsyncQuery
-from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
-from ._async.transact import AsyncTransaction
-from ._async.view import AsyncView, AsyncViewTransaction
-from ._async.watch import AsyncWatch
 from ._blocking.admin import Admin
 from ._blocking.client import Client
 from ._blocking.iterators import Matches, Results
@@ -149,9 +142,17 @@ from .results import (
 
 if TYPE_CHECKING:
     from .._internal.aggregates.results import Aggregate, AggregateGroup
+    from ._async.admin import AsyncAdmin
+    from ._async.client import AsyncClient
     from ._async.collection import AsyncCollection
+    from ._async.iterators import AsyncMatches, AsyncResults
+    from ._async.queries import AsyncQuery
+    from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
+    from ._async.transact import AsyncTransaction
     from ._async.transaction_queries import AsyncTransactionQuery
     from ._async.transactions import AsyncTransactionScope
+    from ._async.view import AsyncView, AsyncViewTransaction
+    from ._async.watch import AsyncWatch
     from ._blocking.collection import Collection
     from ._blocking.transaction_queries import TransactionQuery
     from ._blocking.transactions import TransactionScope
@@ -160,31 +161,34 @@ if TYPE_CHECKING:
     from ._models.model_migrations import MigrationProgress
     from ._models.models import ModelMismatch
 else:
+    _LOADED_ON_USE = {
+        ".._internal.aggregates.results": ("Aggregate", "AggregateGroup"),
+        "._async.admin": ("AsyncAdmin",),
+        "._async.client": ("AsyncClient",),
+        "._async.collection": ("AsyncCollection",),
+        "._async.iterators": ("AsyncMatches", "AsyncResults"),
+        "._async.queries": ("AsyncQuery",),
+        "._async.recipes": ("AsyncCounter", "AsyncElection", "AsyncLock", "AsyncRateLimiter"),
+        "._async.transact": ("AsyncTransaction",),
+        "._async.transaction_queries": ("AsyncTransactionQuery",),
+        "._async.transactions": ("AsyncTransactionScope",),
+        "._async.view": ("AsyncView", "AsyncViewTransaction"),
+        "._async.watch": ("AsyncWatch",),
+        "._blocking.collection": ("Collection",),
+        "._blocking.transaction_queries": ("TransactionQuery",),
+        "._blocking.transactions": ("TransactionScope",),
+        "._models.model_checks": ("RecordProblem",),
+        "._models.model_indexes": ("Index",),
+        "._models.model_migrations": ("MigrationProgress",),
+        "._models.models": ("ModelMismatch",),
+    }
 
     def __getattr__(name: str) -> type:
-        """Loads the code for models, aggregates and `transaction` on first use: other programs start faster."""
-        if name not in __all__:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        from .._internal.aggregates.results import Aggregate, AggregateGroup
-        from ._async.collection import AsyncCollection
-        from ._async.transaction_queries import AsyncTransactionQuery
-        from ._async.transactions import AsyncTransactionScope
-        from ._blocking.collection import Collection
-        from ._blocking.transaction_queries import TransactionQuery
-        from ._blocking.transactions import TransactionScope
-        from ._models.model_checks import RecordProblem
-        from ._models.model_indexes import Index
-        from ._models.model_migrations import MigrationProgress
-        from ._models.models import ModelMismatch
-
-        kinds = (
-            *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordProblem),
-            *(AsyncTransactionQuery, AsyncTransactionScope, TransactionQuery, TransactionScope),
-            *(Aggregate, AggregateGroup),
-        )
-        loaded = {kind.__name__: kind for kind in kinds}
-        globals().update(loaded)
-        return loaded[name]
+        """Loads the code for asyncio, models, aggregates and `transaction` on first use, for a faster start."""
+        for module, names in _LOADED_ON_USE.items():
+            if name in names:
+                return globals().setdefault(name, getattr(_import_module(module, __name__), name))
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 __all__ = [

@@ -1,6 +1,8 @@
 """The one `ringhold` program: the commands of a client, and those that run a node or work on its files."""
 
 from ...api.cli.program import CommandLine
-from .commands import certs, config, dev, doctor, recover, serve, upgrade
 
-PROGRAM = CommandLine(serve.app, config.app, doctor.app, certs.app, dev.app, recover.app, upgrade.app)
+NODE_COMMANDS = ("serve", "config", "doctor", "certs", "dev", "recover", "upgrade")
+"""Each has a module of its name in commands/."""
+
+PROGRAM = CommandLine({f"{__package__}.commands.{name}": (name,) for name in NODE_COMMANDS})

@@ -11,6 +11,11 @@ def collect_rarely() -> None:
     gc.set_threshold(YOUNG_OBJECTS_MAX, 20, 50)
 
 
+def skip_final_collections() -> None:
+    """Keep Python from searching all objects for cycles as it exits, which takes a tenth of a short command's time."""
+    gc.freeze()
+
+
 def freeze_existing_objects() -> None:
     """Exclude all objects that are in use now, such as modules, from later collections."""
     gc.collect(0)  # imports leave hardly any older garbage, and a full collection takes a tenth of a node's start

@@ -14,6 +14,7 @@ from pathlib import Path
 
 IMPORTED = [
     "ringhold.node.cli.root",
+    "ringhold.node.cli.commands.serve",
     "ringhold.node.process.lifetime",
     "ringhold.node.storage.rocksdb.engine",
     "ringhold.node.storage.sqlite.engine",

@@ -46,9 +46,6 @@ if TYPE_CHECKING:
 PANEL = "Records"
 ANSWER_BYTES_MAX = 4_096  # of the answer to a question: a line of a terminal
 
-COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan", "expire": "touch", "dbsize": "count"}
-"""Commands of etcdctl and redis-cli, and what an error message suggests for them."""
-
 Key = Annotated[str, argument("KEY", "The key of the record.")]
 KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.")]
 Stale = Annotated[bool, option("--stale", "Read from any replica, and report how stale the result may be.")]

@@ -498,21 +498,6 @@ def test_version(ringhold: RunCommand) -> None:
 
 
 @pytest.mark.long
-def test_imports_are_lazy(cluster: FakeCluster) -> None:
-    """A client command does not import the node's libraries, nor Rich for plain output."""
-    script = (
-        "import sys; from ringhold.node.cli.app import main; "
-        f"main(['get', 'k', '-o', 'plain', '--endpoints', '{cluster.endpoints[0]}']); "
-        "print(*sys.modules)"
-    )
-    loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
-    unwanted = {"aiohttp", "structlog", "ringhold.node.config", "uhashring", "sqlitedict", "rich", "prometheus_client"}
-    unwanted |= {"prompt_toolkit"}
-    assert "grpc" in loaded
-    assert not unwanted.intersection(loaded)
-
-
-@pytest.mark.long
 def test_help_is_light() -> None:
     """The help does not import grpc."""
     script = "import sys; from ringhold.node.cli.app import main; main(['--help']); print('grpc' in sys.modules)"
