@@ -11,7 +11,7 @@ from typing import Any, cast
 import grpc
 from support.call_server import dispatcher_of
 from support.events import ignore_level
-from support.rest import Unused, refuse_at_level_1
+from support.rest import Unused, refuse_without_system_group
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
@@ -159,7 +159,9 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node
         # targets/usage_calls.py calls those of a whole node
-        quotas=cast("Any", SimpleNamespace(change=refuse_at_level_1, list_quotas=refuse_at_level_1)),
+        quotas=cast(
+            "Any", SimpleNamespace(change=refuse_without_system_group, list_quotas=refuse_without_system_group)
+        ),
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(

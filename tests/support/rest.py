@@ -40,16 +40,18 @@ class Unused:
         return None
 
 
-async def refuse_at_level_1(*_):
+async def refuse_without_system_group(*_):
     raise error_for("FEATURE_NOT_ENABLED", "this node has no system group")
 
 
-def indexes_at_level_1(router: Any) -> IndexService:
-    """Its requests are checked, and then rejected, so it needs no system group."""
-    context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
+def indexes_without_catalog(router: Any, topology: Any) -> IndexService:
+    """Its requests are checked, and then refused when they need a catalog, so it needs no system group."""
+    context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None, topology=topology))
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
     unused: Any = Unused()
-    return IndexService(context=context, replication=replication, router=router, claiming_writes=unused, quotas=unused)
+    made = IndexService(context=context, replication=replication, router=router, claiming_writes=unused, quotas=unused)
+    context.clock, made.catalogs._ask = router.clock, refuse_without_system_group
+    return made
 
 
 class RestNode:
@@ -67,8 +69,8 @@ class RestNode:
         others = dict.fromkeys(
             ("status", "activity", "explainer", "admin", "access", "backups", "scrubs"), cast("Any", Unused())
         )
-        others["quotas"] = SimpleNamespace(change=refuse_at_level_1, list_quotas=refuse_at_level_1)
-        others["indexes"] = indexes_at_level_1(cluster.nodes["a"].gateway.router)
+        others["quotas"] = SimpleNamespace(change=refuse_without_system_group, list_quotas=refuse_without_system_group)
+        others["indexes"] = indexes_without_catalog(cluster.nodes["a"].gateway.router, cluster.topology)
         backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)
         self.calls = dispatcher_of(
             handlers_of(backends),

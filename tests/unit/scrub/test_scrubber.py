@@ -24,6 +24,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ScrubProgress, ScrubRequest
 from ringhold.node.admin.scrub_reports import ScrubReports
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
+from ringhold.node.peers.exchange import RequestNotSent
 from ringhold.node.replication.log_summary import load_summary
 from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
@@ -59,6 +60,13 @@ class NoUniqueIndexes:
             yield step
 
 
+class UnreachablePeers:
+    """An exchange with which no replica is compared, so that a scrub finds only local damage."""
+
+    async def request(self, *_: object) -> None:
+        raise RequestNotSent("the link is down")
+
+
 def scrubber(
     engine: Engine, replication: Replication, *, bytes_per_s: int = 0, store: TopologyStore | None = None
 ) -> Scrubber:
@@ -76,7 +84,7 @@ def scrubber(
         context=context,
         replication=replication,
         claims=NoUniqueIndexes(),
-        comparison=ReplicaComparison(context=context, replication=replication, exchange=None),
+        comparison=ReplicaComparison(context=context, replication=replication, exchange=UnreachablePeers()),
         bytes_per_s=bytes_per_s,
         wall_clock_ms=lambda: int(1000 * LoopClock().now()),
     )
