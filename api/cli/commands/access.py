@@ -2,6 +2,7 @@
 
 import io
 import os
+import re
 import stat
 import sys
 import time
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 from ..._internal.durations import parse_duration
 from ..._internal.host.system import set_mode
+from ..._internal.keys import WILDCARD_ENDS
 from ..._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, UsageError, print_error
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from ...client import AccessChange, AccessList, Client, Grant
 
 NEW_SECRET_COMMAND = "`openssl rand -hex 32`"  # noqa: S105
+GRANTS_NOTATION = "separate grants only by spaces, each with one prefix, as in read,write:a/ read:b/"
 
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
@@ -309,7 +312,7 @@ def show_token(options: ClientOptions, what: str, token: str) -> None:
 
 
 def parse_grants(text: str) -> "list[Grant]":
-    """The grants of an argument. Raises CommandFailed.
+    """The grants of an argument. Raises UsageError.
 
     >>> [(grant.right.value, grant.prefix) for grant in parse_grants("read,write:orders/")]
     [('read', b'orders/'), ('write', b'orders/')]
@@ -319,9 +322,24 @@ def parse_grants(text: str) -> "list[Grant]":
     names, colon, prefix = text.partition(":")
     if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
         raise UsageError(f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}")
+    if mistake := why_no_prefix(prefix):
+        literal = "If keys do begin like that, pass a `Grant` to the Python client's `admin.change_access`"
+        raise UsageError(f"{text!r} would grant the prefix {prefix!r}: {mistake}. {literal}")
+    if names.endswith(",") and not colon:
+        raise UsageError(f"{text!r} ends with a comma: {GRANTS_NOTATION}")
     try:
         return [Grant(Right(name), as_bytes(prefix)) for name in names.split(",")]
     except InvalidAccessRules as error:
         raise UsageError(f"{text!r}: {error}") from error
     except ValueError as error:
         raise UsageError(f"{text!r} has an unknown permission; choose from {', '.join(Right)}") from error
+
+
+def why_no_prefix(prefix: str) -> str:
+    """The advice for a prefix that is meant as a list or a pattern, and so would match none of its keys. Else empty."""
+    from ....ring.access import Right
+
+    rights = "|".join(map(re.escape, Right))
+    if re.search(rf"[,;]\s*$|[/:][,;]|[,;\s](?:{rights})(?:[:,\s]|$)", prefix):
+        return GRANTS_NOTATION
+    return "a prefix is not a pattern, so omit the wildcard at its end" if prefix.endswith(WILDCARD_ENDS) else ""

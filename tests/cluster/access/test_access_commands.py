@@ -43,6 +43,7 @@ def test_mistakes_change_nothing(tmp_path):
                 "user delete nobody": "there is no user nobody",
                 "role delete nothing": "there is no role nothing",
                 "role set shop read,write:": "has an empty prefix",
+                "role set shop read:a/, write:a/": "would grant the prefix 'a/,'",
                 revoke: "no administrator would have a valid token",
             }.items():
                 refused = ringhold(line)

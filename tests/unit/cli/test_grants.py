@@ -1,0 +1,28 @@
+"""The notation of grants, which `role set` and the console share."""
+
+import pytest
+
+from ringhold.api.cli.commands.access import parse_grants
+from ringhold.api.cli.errors import UsageError
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("read:a/,", "read:a;", "read:a, ", "read,", "read:a/,b/", "read:a:,b:"),
+        *("read:a,write:a", "read:a/ write:a/", "read:a/, write:a/", "query:a_,cluster.view", "read:a,watch,write:b"),
+    ],
+)
+def test_a_list_is_not_taken_for_a_prefix(text: str) -> None:
+    with pytest.raises(UsageError, match="separate grants only by spaces"):
+        parse_grants(text)
+
+
+def test_a_pattern_is_not_taken_for_a_prefix() -> None:
+    with pytest.raises(UsageError, match="omit the wildcard"):
+        parse_grants("read:a/*")
+
+
+@pytest.mark.parametrize("prefix", ["a:b:", "Doe, Jane/", "48.1,11.5/", "my readings/", "a/read:", "a,reader/", "a*"])
+def test_a_prefix_may_have_commas_spaces_and_colons(prefix: str) -> None:
+    assert [grant.prefix for grant in parse_grants(f"read,write:{prefix}")] == [prefix.encode()] * 2
