@@ -4,7 +4,7 @@ See docs/internals/cluster.md.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain, count, islice
 from typing import TypeAlias
@@ -30,7 +30,7 @@ class ReplicaMove:
 
 @dataclass(frozen=True, slots=True)
 class LoadChange:
-    """The load of a node before and after a change: replicas and preferred leaderships of partitions, and bytes."""
+    """The load of a node before and after a change: replicas and expected leaderships of partitions, and bytes."""
 
     node_id: str
     replicas_before: int
@@ -52,12 +52,14 @@ class TopologyPlan:
     warnings: tuple[str, ...]
 
 
-def plan_change(before: Topology, after: Topology, bytes_of: Mapping[int, int], bytes_per_s: int) -> TopologyPlan:
+def plan_change(
+    before: Topology, after: Topology, bytes_of: Mapping[int, int], bytes_per_s: int, down: Collection[str] = ()
+) -> TopologyPlan:
     """Returns the effect of replacing the topology `before` by `after`.
 
     If a group is still moving, all nodes that may hold it count as its holders. `bytes_of` has the size of each group;
     a missing one counts as empty. `bytes_per_s` limits the rate at which a node sends, and at which it receives. 0
-    means unlimited.
+    means unlimited. The nodes whose ids are in `down` lead nothing: their partitions count for the next replica.
     """
     moving = dict(before.moving)
     held: list[tuple[str, ...]] = []
@@ -74,10 +76,10 @@ def plan_change(before: Topology, after: Topology, bytes_of: Mapping[int, int], 
             moves.append(ReplicaMove(group, adding, removing, bytes_of.get(group, 0) * len(adding)))
     return TopologyPlan(
         moves=tuple(moves),
-        loads=_loads(before, after, (held, targets), bytes_of),
+        loads=_loads(before, after, (held, targets), bytes_of, down),
         bytes=sum(move.bytes for move in moves),
         seconds=_bytes_of_busiest_node(moves, held, after) / bytes_per_s if bytes_per_s else 0.0,
-        warnings=(*_warnings(after), *_last_machine(before, after)),
+        warnings=(*_down_nodes(after, moves, down), *_warnings(after), *_last_machine(before, after)),
     )
 
 
@@ -114,16 +116,26 @@ def _bytes_of_busiest_node(moves: Iterable[ReplicaMove], held: NodesByGroup, aft
 
 
 def _loads(
-    before: Topology, after: Topology, sides: tuple[NodesByGroup, NodesByGroup], bytes_of: Mapping[int, int]
+    before: Topology,
+    after: Topology,
+    sides: tuple[NodesByGroup, NodesByGroup],
+    bytes_of: Mapping[int, int],
+    down: Collection[str],
 ) -> tuple[LoadChange, ...]:
     replicas = [Counter(chain.from_iterable(groups[SYSTEM_GROUP + 1 :])) for groups in sides]
-    leaders = [Counter(ids[0] for ids in groups[SYSTEM_GROUP + 1 :]) for groups in sides]
+    leaders = [Counter(_leader(ids, down) for ids in groups[SYSTEM_GROUP + 1 :]) for groups in sides]
     sizes = [_bytes_held(groups, bytes_of) for groups in sides]
     return tuple(
         LoadChange(node.id, *(counts[node.id] for counts in (*replicas, *leaders, *sizes)))
         for node in after.nodes
         if not _is_removed(before, node.id)
     )
+
+
+def _leader(replicas: Sequence[str], down: Collection[str]) -> str:
+    """The first replica that runs. Empty if too few run to elect one."""
+    running = [node_id for node_id in replicas if node_id not in down]
+    return running[0] if 2 * len(running) > len(replicas) else ""
 
 
 def _bytes_held(groups: NodesByGroup, bytes_of: Mapping[int, int]) -> Counter[str]:
@@ -145,6 +157,22 @@ def sole_member_advice(name: str) -> str:
         f"When {name} starts as the only member, it waits until one of its seeds answers. To run it alone, start it "
         "without --seeds and --bootstrap-expect. The only pod of a StatefulSet needs no change."
     )
+
+
+def _down_nodes(after: Topology, moves: Sequence[ReplicaMove], down: Collection[str]) -> Iterator[str]:
+    """Warns of the replicas that a plan leaves on nodes that are down, or sends to them."""
+    holders = {*chain.from_iterable(after.targets), *after.system_voters}
+    names = sorted(node.name for node in after.nodes if node.id in down and node.id in holders)
+    if not names:
+        return
+    subject = f"The node {names[0]} is" if len(names) == 1 else f"The nodes {', '.join(names)} are"
+    waiting = sum(any(node_id in down for node_id in move.adding) for move in moves)
+    effect = f", so {waiting} of the moves can't finish" if waiting else ""
+    yield f"{subject} down{effect}. Start what is down, or remove it if it is gone."
+    if leaderless := sum(not _leader(ids, down) for ids in after.targets):
+        yield f"{_partitions(leaderless)} too few running replicas for a majority after this change."
+    if not _leader(after.system_voters, down):
+        yield "The system group has too few running voters for a majority after this change."
 
 
 def _last_machine(before: Topology, after: Topology) -> Iterator[str]:

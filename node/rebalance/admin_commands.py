@@ -113,14 +113,20 @@ class AdminCommands:
             else:
                 run = topology_changes.dry_run if request.dry_run else topology_changes.commit
                 before, after = await run(partial(self._apply_operations, request, author, placements))
+        down = {node.id for node in before.nodes if self._is_down(node.id)}
         topology_plan = await self._run_in_thread(
-            lambda: plan_change(before, after, placements.bytes_of, self._snapshot_bytes_per_s)
+            lambda: plan_change(before, after, placements.bytes_of, self._snapshot_bytes_per_s, down)
         )
         room_of = {node: room.room_bytes for node, room in placements.space.rooms.items()}
         if full := sorted(node_names(after, overfilled_by(after, placements, room_of))):
             warning = f"there is not enough disk space on {', '.join(full)}: moves will wait until there is"
             topology_plan = replace(topology_plan, warnings=(*topology_plan.warnings, warning))
         return change_response(topology_plan, after, before.epoch if request.dry_run else after.epoch)
+
+    def _is_down(self, node_id: str) -> bool:
+        """Whether a node can't take a replica. Its connections end some seconds before gossip declares it dead."""
+        member = self._member(node_id)
+        return member is None or not member.is_reachable or not self._router.is_reachable(node_id)
 
     def _apply_operations(
         self,

@@ -219,3 +219,17 @@ def test_a_plan_warns_when_nodes_outnumber_partitions() -> None:
     assert plan_change(founded, with_added_nodes(founded, 5), {}, 0).warnings == ()
     (warning,) = plan_change(founded, with_added_nodes(founded, 6), {}, 0).warnings
     assert "has 9 nodes, but its partitions give only 8 of them something to lead. Use --partitions 32:" in warning
+
+
+def test_a_node_that_is_down_leads_nothing_and_is_warned_of() -> None:
+    """Also the moves to it, and the partitions that it leaves without a majority. A plan that empties it has none."""
+    before = topology([A, B, C, D], (("d", "a", "b"), ("a", "b", "c"), ("b", "c", "d"), ("c", "a", "b")), 3)
+    after = placed(before, (("d", "a", "b"), ("d", "a", "b"), ("b", "d"), ("c", "a", "b")))
+    planned = plan_change(before, after, {}, 0, down={"d"})
+    assert [(load.leaders_before, load.leaders_after) for load in planned.loads] == [(2, 2), (1, 0), (1, 1), (0, 0)]
+    assert planned.warnings[:2] == (
+        f"The node {D.name} is down, so 1 of the moves can't finish. Start what is down, or remove it if it is gone.",
+        "1 partition has too few running replicas for a majority after this change.",
+    )
+    emptied = placed(before, (("a", "b", "c"),) * 4)
+    assert plan_change(before, emptied, {}, 0, down={"d"}).warnings == plan_change(before, emptied, {}, 0).warnings
