@@ -60,9 +60,25 @@ EFFECTS_OF_LOST_MAJORITY = (
 )
 """Their usual advice is to start nodes or to wait, which does not help once a majority has lost its data."""
 
+ADVICE_WITHOUT_QUORUM = {
+    "NODE_DOWN": f"Start these nodes again. If they have lost their data, see {LOST_DISKS_PAGE}.",
+    "NODE_VACATED": "Start it, and it gets its share back once the cluster has a quorum.",
+    "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
+}
+"""Replaces the advice to remove a node or to set the replication factor, which can't bring a quorum back."""
+
 
 def advice_by_reason(reasons: Iterable[str]) -> Mapping[str, str]:
     """The advice for a cluster whose problems have these reasons."""
-    if "MAJORITY_LOST" not in reasons:
+    present = set(reasons)
+    if present.isdisjoint({"MAJORITY_LOST", "NO_SYSTEM_LEADER", "NO_LEADER"}):
         return HEALTH_ADVICE
-    return HEALTH_ADVICE | dict.fromkeys(EFFECTS_OF_LOST_MAJORITY, f"First follow {LOST_DISKS_PAGE}.")
+    postponed = {
+        reason: f"This must wait until every group has a leader again. {advice}"
+        for reason, advice in HEALTH_ADVICE.items()
+        if "`ringhold " in advice and reason != "MAJORITY_LOST"  # only a recovery works without a quorum
+    }
+    advice = HEALTH_ADVICE | postponed | ADVICE_WITHOUT_QUORUM
+    if "MAJORITY_LOST" in present:
+        advice |= dict.fromkeys(EFFECTS_OF_LOST_MAJORITY, f"First follow {LOST_DISKS_PAGE}.")
+    return advice

@@ -343,6 +343,15 @@ def test_nodes_that_run_without_their_data_are_named_first() -> None:
     assert {advice[each.reason] for each in problems[1:]} == {"First follow docs/operate/lost-disks.md."}
 
 
+@pytest.mark.parametrize("outage", ["NO_LEADER", "NO_SYSTEM_LEADER"])
+def test_no_command_is_advised_while_it_lacks_a_quorum(outage: str) -> None:
+    """With a quorum, a dead node can be removed."""
+    commands = [advice for reason, advice in advice_by_reason([outage]).items() if "`ringhold " in advice]
+    assert all(advice.startswith("This must wait") or "ringhold recover" in advice for advice in commands)
+    assert "`" not in advice_by_reason([outage])["NODE_DOWN"]
+    assert "ringhold node remove" in advice_by_reason(["NODE_DOWN"])["NODE_DOWN"]
+
+
 def test_a_node_that_waits_on_an_empty_directory_runs_without_its_data() -> None:
     """It has a new id, so only its name shows whose place it wants."""
     successor = member("new")
