@@ -14,9 +14,12 @@ FIRST_USER_COMMAND = (
     "`ringhold user create root --role admin --endpoints ADDRESS`, with the gRPC address that the node listens on, "
     "and with --tls-ca-file if it uses TLS"
 )
+CLOSING_WITHOUT_OUTAGE = (
+    'To keep running applications served, follow "Close an open cluster" in docs/operate/security.md instead.'
+)
 CLOSING_ADVICE = (
     f"To require a token, run this on the machine of a node, as its Unix user or root: {FIRST_USER_COMMAND}. "
-    'To keep running applications served, follow "Close an open cluster" in docs/operate/security.md instead.'
+    f"{CLOSING_WITHOUT_OUTAGE}"
 )
 
 

@@ -26,6 +26,7 @@ def console_context(dispatcher: Dispatcher, cluster_id: str, *, needs_certificat
         cluster_id=lambda: cluster_id,
         cluster_name="c",
         node_name="a",
+        first_user_command="ringhold user create root --role admin --endpoints 127.0.0.1:50051",
         needs_certificate=needs_certificate,
         is_node_open=lambda: False,
     )
@@ -55,7 +56,7 @@ class Shown:
 
 @dataclass
 class PlainBrowser:
-    """It keeps the cookie and the proof of its session, and follows no redirect."""
+    """It keeps its cookies and the proof of its session, and follows no redirect."""
 
     address: str
     context: ssl.SSLContext | None = None
@@ -74,8 +75,11 @@ class PlainBrowser:
             shown = Shown(response.status, response.headers, response.read())
         finally:
             connection.close()
-        if cookie := shown.headers["Set-Cookie"]:
-            self.headers["Cookie"] = cookie.partition(";")[0]
+        for cookie in shown.headers.get_all("Set-Cookie", ()):
+            pair = cookie.partition(";")[0]
+            name = pair.partition("=")[0]
+            others = [each for each in self.headers.get("Cookie", "").split("; ") if each and not each.startswith(name)]
+            self.headers["Cookie"] = "; ".join(others if "Max-Age=0" in cookie else [*others, pair])
         if found := re.search(rb'name="proof" value="([^"]*)"', shown.body):
             self.proof = found[1].decode()
         return shown

@@ -74,7 +74,7 @@ def tables_of(rates: Sequence[NodeRates], activity: "ClusterActivity") -> "Itera
     keys = [
         (printable(each.key), rate_text(each.reads_per_s), rate_text(each.writes_per_s)) for each in activity.hot_keys
     ]
-    yield from ("", table_of(["hot key"], ["reads/s", "writes/s"], keys, "no hot keys"))
+    yield from ("", table_of(["hot key"], ["reads/s", "writes/s"], keys, "no hot keys among those that you may read"))
     callers = [(each.caller, rate_text(each.operations_per_s)) for each in activity.heavy_callers]
     yield from ("", table_of(["caller"], ["operations/s"], callers, "no callers"))
     if is_narrow():

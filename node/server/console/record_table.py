@@ -15,9 +15,11 @@ from typing import NamedTuple, Protocol
 import msgspec
 
 from ....api._internal.documents.json_layout import readable_json
-from ....api._internal.documents.json_texts import begins_like_object, members_of, unmasked
+from ....api._internal.documents.json_texts import begins_like_object, masked_path, members_of, unmasked
 from ....api._internal.escaping import escaped
 from ....api._internal.slicing import Sliced
+from ....api._internal.values.paths import Path, names_of
+from .column_paths import text_at
 from .value_display import TOKEN_WORK, token_kind
 
 COLUMNS_MAX = 16
@@ -56,53 +58,63 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RecordTable:
-    """A table of records. Without `columns`, rows show the start of raw values. `omits_fields`: some have no column."""
+    """A table of records. Without `columns`, rows show the start of raw values.
+
+    With `omits_fields`, some fields have no column. `absent` are the chosen columns that no record has.
+    """
 
     columns: Sequence[Cell]
     rows: Sequence[Row]
     omits_fields: bool = False
+    absent: Sequence[str] = ()
 
 
 def record_table(records: Iterable[tuple[bytes, StoredRecord]], chosen: Sequence[str]) -> Sliced[RecordTable]:
-    """The columns are those that were `chosen`, or else the most frequent, in the order in which records have them."""
+    """The columns are the `chosen` paths, or else the most frequent fields, in the order in which records have them."""
+    paths = [names_of(masked_path(each)) for each in chosen]
     found = []
-    counts: Counter[str] = Counter()
+    counts: Counter[Path] = Counter()
     for key, record in records:
-        members = yield from short_members(record.value, chosen)
+        members = yield from short_members(record.value, paths)
         found.append((key, record, members))
         counts.update(list(members or ()))
-    frequent = {name for name, _ in counts.most_common(COLUMNS_MAX)}
-    names = chosen or [name for name in counts if name in frequent]
+    frequent = {path for path, _ in counts.most_common(COLUMNS_MAX)}
+    paths = paths or [path for path in counts if path in frequent]
     rows = []
     for key, record, first in found:
-        may_have_more = first is not None and len(first) == MEMBERS_MAX and not first.keys() >= set(names)
-        members = (yield from short_members(record.value, names)) if may_have_more else first
-        rows.append(Row(key, record, cells_of(members, names)))
-        yield len(names) * CELL_BYTES_MAX
-    columns = [Cell(column_kind(rows, at), name_text(name)) for at, name in enumerate(names)]
-    return RecordTable(columns, rows, omits_fields=not chosen and len(counts) > len(names))
+        may_have_more = first is not None and len(first) == MEMBERS_MAX and not first.keys() >= set(paths)
+        members = (yield from short_members(record.value, paths)) if may_have_more else first
+        rows.append(Row(key, record, cells_of(members, paths)))
+        yield len(paths) * CELL_BYTES_MAX
+    columns = [Cell(column_kind(rows, at), heading_of(path)) for at, path in enumerate(paths)]
+    absent = [heading_of(path) for path in paths if path not in counts]
+    return RecordTable(columns, rows, omits_fields=not chosen and len(counts) > len(paths), absent=absent)
 
 
 def plain_table(records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
     return RecordTable((), [Row(key, record, None) for key, record in records])
 
 
-def short_members(value: bytes, chosen: Sequence[str]) -> Sliced[dict[str, bytes] | None]:
-    """The start of each chosen member, or of the first members, masked as in json_texts.py. None if it is no object."""
+def short_members(value: bytes, chosen: Sequence[Path]) -> Sliced[dict[Path, bytes] | None]:
+    """The start of each chosen field, or of the first members, masked as in json_texts.py. None if it is no object."""
     text = (yield from readable_json(value)) if begins_like_object(value) else None
     if text is None:
         return None
     yield len(text)
     members: Mapping[str, msgspec.Raw] = yield from members_of(text)
-    names = [name for name in chosen if name in members] if chosen else list(islice(members, MEMBERS_MAX))
-    yield len(text) + len(names) * TOKEN_WORK
-    return {name: bytes(memoryview(members[name])[:CELL_BYTES_MAX]) for name in names}
+    paths = chosen or [(name,) for name in islice(members, MEMBERS_MAX)]
+    yield len(text) + len(paths) * TOKEN_WORK
+    found = {}
+    for path in paths:
+        if path[0] in members and (start := (yield from text_at(members[path[0]], path[1:], CELL_BYTES_MAX))):
+            found[path] = start
+    return found
 
 
-def cells_of(members: Mapping[str, bytes] | None, names: Sequence[str]) -> list[Cell | None] | None:
-    if members is None or not names:
+def cells_of(members: Mapping[Path, bytes] | None, paths: Sequence[Path]) -> list[Cell | None] | None:
+    if members is None or not paths:
         return None
-    return [cell_of(members[name]) if name in members else None for name in names]
+    return [cell_of(members[path]) if path in members else None for path in paths]
 
 
 def cell_of(beginning: bytes) -> Cell:
@@ -128,6 +140,8 @@ def column_kind(rows: Sequence[Row], at: int) -> str:
     return "figure" if kinds == {"number"} else ""
 
 
-def name_text(masked_name: str) -> str:
+def heading_of(path: Path) -> str:
+    """A path as it is typed under Columns, where a dot within a name has a backslash."""
+    masked_name = ".".join(name[: CELL_CHARACTERS_MAX + 1].replace(".", "\\.") for name in path)
     name = escaped(masked_name[:CELL_CHARACTERS_MAX].replace("\0", "\\u"))
     return name + "…" * (len(masked_name) > CELL_CHARACTERS_MAX) or '""'

@@ -11,11 +11,12 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ....api._internal.escaping import escaped
 from ....api._internal.indexes.time_zones import abbreviated
-from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
+from ....api._internal.open_nodes import CLOSING_WITHOUT_OUTAGE, open_nodes_text
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
 from ....api.cli.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
 from ...runtime.slices import Slice
+from .repeated_forms import new_form_id
 from .value_display import key_text, pieces, summary
 from .visit import link
 
@@ -102,7 +103,8 @@ class Templates:
         )
         environment.filters.update(FILTERS)
         environment.globals["link"] = link
-        environment.globals["closing_advice"] = CLOSING_ADVICE
+        environment.globals["closing_without_outage"] = CLOSING_WITHOUT_OUTAGE
+        environment.globals["new_form_id"] = new_form_id
         for name in environment.list_templates():
             environment.get_template(name)
 

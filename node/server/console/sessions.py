@@ -50,6 +50,23 @@ def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> ConsoleSess
     return None
 
 
+def sealed_token(token: str, cookie: str, secrets: ClusterSecrets) -> str:
+    """A new token, encrypted for its way to the page that shows it. Only the session of `cookie` can open it."""
+    return token_text(session_cipher(secrets.first).encrypt(token.encode(), seal_of(cookie)))
+
+
+def unsealed_token(sealed: str, cookie: str, secrets: ClusterSecrets) -> str:
+    """The inverse of `sealed_token`. Empty if it is damaged, or was made for another session."""
+    for secret in secrets.accepted if sealed else ():
+        with suppress(InvalidTag, ValueError):
+            return session_cipher(secret).decrypt(decode_base64url(sealed), seal_of(cookie)).decode()
+    return ""
+
+
+def seal_of(cookie: str) -> list[bytes]:
+    return [b"new token " + cookie.encode(errors="replace")]
+
+
 def session_cipher(secret: bytes) -> AESSIV:
     return AESSIV(prove(secret, b"ringhold console session"))
 

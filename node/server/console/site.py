@@ -16,6 +16,7 @@ from .context import ConsoleContext
 from .forms import SMALL_FORM_BYTES_MAX, decode_form, record_form_bytes_max
 from .pages import access, activity, cluster, filters, indexes, prefixes, records, sign_in, watches
 from .rendering import StaticFile, Templates, static_files
+from .repeated_forms import RepeatedForms
 from .sessions import check_form_proof, check_same_origin, form_proof
 from .visit import PageRoute, RenderedPage, Visit, page
 
@@ -45,6 +46,7 @@ class ConsoleSite:
         self._context = context
         self._templates = templates
         self._files = dict(static_files())
+        self._forms = RepeatedForms()
 
     async def handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """Answer a request whose path begins with CONSOLE_PREFIX."""
@@ -90,6 +92,8 @@ class ConsoleSite:
             bytes_max = record_form_bytes_max(call.limits) if route.takes_value else SMALL_FORM_BYTES_MAX
             visit.fields = await decode_form(await call.receive(Reason.MESSAGE_TOO_LARGE, "the form", bytes_max))
             check_form_proof(visit.text("proof"), visit.cookie, self._context.secrets)
+            if route.needs_user and visit.text("form_id"):
+                return await self._forms.run_once(visit, route)
         return await route.handler(visit)
 
     async def _render(self, visit: Visit, route: PageRoute | None, shown: RenderedPage) -> web.Response:

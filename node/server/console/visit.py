@@ -22,6 +22,17 @@ from .sessions import session_in
 from .value_display import key_in_form
 
 METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
+SECTIONS: Final = (
+    ("", "Overview", "cluster.view"),
+    ("ring", "Ring", "cluster.view"),
+    ("activity", "Activity", "cluster.view"),
+    ("records", "Records", ""),
+    ("filter", "Query", ""),
+    ("indexes", "Indexes", ""),
+    ("watch", "Watch", "watch"),
+    ("access", "Access", "admin"),
+)
+"""The path and the label of each item of the navigation, and the permission without which it is left out."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +114,32 @@ class Visit:
 
     def redirect(self, location: str) -> web.Response:
         return web.Response(status=303, headers=[*self.call.headers, ("Location", location)])
+
+    def set_cookie(self, response: web.Response, name: str, content: str, max_age_s: int | None = None) -> None:
+        """Set a cookie that neither scripts nor other sites can use."""
+        request = self.call.request
+        response.set_cookie(
+            name,
+            content,
+            max_age=max_age_s,
+            path=CONSOLE_PREFIX,
+            httponly=True,
+            samesite="Strict",
+            secure=request.secure or request.headers.get("Origin", "").startswith("https:"),  # or a proxy has TLS
+        )
+
+    @property
+    def sections(self) -> dict[str, str]:
+        """The labels of the navigation's items that the user may open, by path."""
+        return {path: label for path, label, right in SECTIONS if not right or self.prefixes(right)}
+
+    def way_out(self, section: str | None) -> str:
+        """The path to which an error page leads: that of its section, unless that would give the same error."""
+        request = self.call.request
+        is_plain = request.method == "GET" and not self.fields
+        failed = request.rel_url.raw_path.removeprefix(CONSOLE_PREFIX) if is_plain else None
+        paths = [path for path in self.sections if path != failed]
+        return section if section is not None and section in paths else paths[0]
 
     def showing_errors(self) -> "ErrorCatcher":
         """A block that swallows an error and stores it in `error`, so that the page can still show its form."""

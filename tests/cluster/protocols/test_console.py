@@ -4,16 +4,18 @@ import html
 import re
 import ssl
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
+from hashlib import sha256
 from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
 from support.console import PlainBrowser, Shown
 from support.node_certificates import certificates
-from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
+from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 
-from ringhold import Client, Grant, Right, Role, Tls
+from ringhold import Client, Grant, Right, Role
 from ringhold.api.client import Set
 from ringhold.api.limits import MIB
 from ringhold.node.server.console.site import ROUTES
@@ -159,7 +161,7 @@ def test_markup_and_controls_stay_text(served: Served) -> None:
     pages = [browser.get(path, key=key, index=MARKUP) for path in ("records", "record", "query", "activity", "access")]
     assert all("<script>alert(1)" in each.text and "\u202e" not in each.text for each in pages)
     names = ("key", "prefix", "index", "equals", "where", "node", "name", "then", "find", "done", "value", "ttl")
-    names += ("filter", "order", "columns", "field1", "stored", "tree", "ended")
+    names += ("filter", "order", "columns", "field1", "stored", "tree", "ended", "created", "smaller")
     for method, path in ROUTES:
         if path not in ("sign-out", "watch/events", "record/value"):
             pages.append(getattr(browser, method.lower())(path, action="cordon", **dict.fromkeys(names, MARKUP)))
@@ -257,10 +259,59 @@ def test_queries_and_changes_of_access(served: Served) -> None:
     assert "Route all partitions" in found
     assert browser.post("access", action="put_role", name="q", rights="read,watch:q query").status == 303
     assert browser.post("access", action="put_user", name="quinn", roles="q").status == 303
-    (token,) = re.findall(r"rh_\S+", browser.post("access", action="put_token", name="quinn", expires_in="1h").text)
+    created = browser.post("access", action="put_token", name="quinn", expires_in="1h")
+    (token,) = re.findall(r"rh_\S+", browser.ask("GET", created.headers["Location"]).text)
     with Client(served.node.grpc, token=token, timeout=60) as client:
         assert client.get("q1").value == b"v"
     assert "own session" in browser.post("access", action="put_user", name="root").text
+
+
+def test_a_new_token_is_shown_once_and_only_to_its_session(served: Served) -> None:
+    """Neither the address nor the cookie that lead to its page give it away."""
+    browser, other = served.browser(), served.browser()
+    created = browser.post("access", action="put_token", name="ann")
+    address, sealed = created.headers["Location"], created.headers["Set-Cookie"].partition(";")[0]
+    other.headers["Cookie"] += f"; {sealed}"
+    assert "rh_" not in other.ask("GET", address).text
+    first, again = (browser.ask("GET", address).text for _ in range(2))
+    (token,) = re.findall(r"rh_\S+", first)
+    assert all(f"ID {sha256(token.encode()).hexdigest()[:12]}" in each for each in (first, again))
+    assert token not in again + address + sealed
+
+
+def test_a_form_that_is_sent_twice_gets_its_first_answer(served: Served) -> None:
+    """The same form of a page that was loaded again is another request, and so is a form with other text."""
+    browser = served.browser()
+    form, later = (browser.get("record/edit", key="twice").form | {"value": "v"} for _ in range(2))
+    with ThreadPoolExecutor() as pool:
+        answers = list(pool.map(lambda _: browser.post("record/edit", **form), range(2)))
+    assert [each.headers["Location"] for each in answers] == ["/console/record?key=twice&done=saved"] * 2
+    assert [browser.post("record/edit", **each).status for each in (later, form | {"value": "w"})] == [412, 412]
+    form = browser.get("record", key="twice").form
+    assert [browser.post("record/delete", **form).status for _ in range(2)] == [303, 303]
+
+
+def test_a_user_or_a_role_is_replaced_only_after_a_question(served: Served) -> None:
+    """A new name needs none, and neither does a form that changes nothing."""
+    browser = served.browser()
+    for fields, other in (
+        ({"action": "put_role", "rights": "read:r/"}, {"rights": "read:r/ write:r/"}),
+        ({"action": "put_user", "roles": "rita"}, {"roles": "admin"}),
+    ):
+        assert [browser.post("access", name="rita", **fields).status for _ in range(2)] == [303, 303]
+        before = served.client.admin.list_access()
+        assert "rita exists. Replace its" in browser.post("access", name="rita", **fields | other).text
+        assert served.client.admin.list_access() == before
+        assert browser.post("access", name="rita", replace="on", **fields | other).status == 303
+        assert served.client.admin.list_access() != before
+
+
+def test_an_error_page_leads_to_another_page(served: Served) -> None:
+    """To its own section only if the user may open that."""
+    ann, root = served.browser("ann"), served.browser()
+    assert links_of(ann.get("access"))["Go to Records"] == "/console/records"
+    assert links_of(ann.get("plan", action="cordon", node="node-1"))["Go to Records"] == "/console/records"
+    assert links_of(root.get("plan", action="cordon", node="none"))["Go to Ring"] == "/console/ring"
 
 
 def test_the_boxes_of_a_compound_index_take_numbers_without_a_type(served: Served) -> None:
@@ -399,6 +450,8 @@ def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
         ("POST record/edit", "key=k&notation=lf&value=100%", "hexadecimal"),
         ("POST indexes", "name=i&fields=a..b", "is invalid"),
         ("POST access", "action=put_role&name=r&rights=fly", "unknown permission"),
+        ("POST access", "action=put_role&name=r&rights=read:a/,+write:a/", "only by spaces"),
+        ("GET records", "columns=items[0]", "would find nothing"),
         ("POST access", "&" * 100, "at most 24 fields"),
     ],
 )
@@ -412,8 +465,30 @@ def test_wrong_input_is_explained(served: Served, request_line: str, fields: str
 
 
 @pytest.mark.long
+def test_without_a_quorum_only_those_who_may_see_the_cluster_learn_of_its_nodes(tmp_path: Path) -> None:
+    """Its quotas are not shown, because the permission to see them may have been revoked."""
+    with running_nodes(node_processes(tmp_path, 2, ["--partitions", "2", "--replication-factor", "2"])) as nodes:
+        with Client(nodes[0].grpc, timeout=60) as client:
+            client.admin.set_quota("secret/", 1_000)
+            token = client.admin.create_user("root", roles=["admin"])
+        root, nobody, stranger = (PlainBrowser(nodes[0].http) for _ in range(3))
+        with Client(nodes[0].grpc, token=token, timeout=60) as client:
+            nobody.sign_in(client.admin.create_user("nobody"))
+        root.sign_in(token)
+        assert "secret/" in root.get("").text
+        nodes[1].kill()
+        wait_until(lambda: "refuses all requests" in root.get("").text, "the access rules are outdated")
+        shown = root.get("")
+        assert (shown.status, "secret/" in shown.text, "ringhold node" in shown.text) == (200, False, False)
+        assert all(part in shown.text for part in ("does not answer: node-2", "Keys unknown", "node-1 running"))
+        for path in ("", "ring", "activity"):
+            answers = stranger.get(path), nobody.get(path)
+            assert [each.text for each in answers if each.status == 200 or "node-2" in each.text] == []
+
+
+@pytest.mark.long
 def test_with_tls_the_cookie_is_secure(tmp_path: Path) -> None:
-    """A node with TLS and without users needs no session."""
+    """A node with TLS and without users needs no session, and its command for the first user works as it is shown."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--cluster", "c"])
     node.certificates = certificates(tmp_path / "certs", node.name, cluster="c")
     context = ssl.create_default_context(cafile=node.certificates / "ca.crt")
@@ -421,8 +496,8 @@ def test_with_tls_the_cookie_is_secure(tmp_path: Path) -> None:
     with running_nodes([node]):
         browser = PlainBrowser(node.http, context)
         assert [browser.get(path).status for path in ("", "ring", "access")] == [200, 200, 200]
-        with Client(node.grpc, tls=Tls(ca_file=node.certificates / "ca.crt"), timeout=60) as client:
-            token = client.admin.create_user("root", roles=["admin"])
+        (command,) = re.findall(r"ringhold (user create .*) Copy", browser.get("access").text)
+        token = run_ringhold(*command.split(), "-o", "plain").stdout.strip()
         assert "Secure" in browser.sign_in(token).headers["Set-Cookie"].split("; ")
 
 

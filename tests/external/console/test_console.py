@@ -2,7 +2,9 @@
 
 import json
 import re
+import shlex
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -10,19 +12,20 @@ import pytest
 from external.console.browser import NARROW, WIDE, chromium, sign_in
 from external.console.lagging import relayed_cluster
 from external.console.shop import PAGES, Shop, running_shop
-from playwright.sync_api import Browser, Page, expect
-from support.nodes import node_processes, running_nodes
+from playwright.sync_api import Browser, Locator, Page, expect
+from support.nodes import node_processes, run_ringhold, running_nodes
 
-from ringhold import Client
+from ringhold import Client, Grant, Right, Role
 from ringhold.api._internal.documents.json_layout import readable_json
 from ringhold.api._internal.slicing import finished
+from ringhold.api.client import DeleteRole, DeleteUser, RevokeToken, Set, User
 from ringhold.node.server.console.value_display import key_text
 
 AXE = Path(__file__).resolve().parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"
 DELICATE = r'{"id":12345678901234567890123,"price":1.50,"price":2.0E+1,"n":NaN,"s":"\u00e9\ud83d","e":{}}'
 FAILED_REQUEST = re.compile(
-    r"Failed to load resource: (the server responded with a status of (400|401|403|412|422|503)|net::)"
+    r"Failed to load resource: (the server responded with a status of (400|401|403|404|412|422|503)|net::)"
 )
 """Chromium reports each answer with an error, also those that a page is meant to show."""
 
@@ -75,6 +78,20 @@ def check_looks(page: Page) -> None:
 
 def record_url(shop: Shop, path: str, key: bytes) -> str:
     return shop.url(f"{path}?{urlencode({'key': key_text(key)})}")
+
+
+def click_twice(button: Locator) -> None:
+    """As slowly as a person does. The answer to the first click is held back, as by a distant node."""
+    session = button.page.context.new_cdp_session(button.page)
+    slow = {"offline": False, "latency": 600, "downloadThroughput": -1, "uploadThroughput": -1}
+    session.send("Network.enable")
+    session.send("Network.emulateNetworkConditions", slow)
+    button.dblclick(delay=100)
+    session.detach()
+
+
+def figure(page: Page, card: str, label: str) -> Locator:
+    return page.locator(f"{card} .figures div").filter(has=page.get_by_text(label, exact=True)).locator("dd")
 
 
 def test_every_page_is_accessible(stranger: Page, shop: Shop) -> None:
@@ -326,6 +343,240 @@ def test_signing_out_ends_a_copied_cookie_at_each_node(page: Page, shop: Shop) -
     sign_in(page, shop.tokens["root"])
 
 
+@pytest.mark.parametrize("has_scripts", [True, False])
+def test_a_double_click_makes_its_change_once(browser: Browser, shop: Shop, has_scripts: bool) -> None:
+    """The page reports that it was made."""
+    key, user = f"twice-{has_scripts}", f"twice-{has_scripts}"
+    shop.client.admin.change_access(User(user))
+    with browser.new_context(viewport=WIDE, java_script_enabled=has_scripts) as context:
+        page = context.new_page()
+        page.goto(shop.url(f"record/edit?key={key}"))
+        sign_in(page, shop.tokens["root"])
+        for button in ("Create", "Save"):
+            page.goto(shop.url(f"record/edit?key={key}"))
+            page.get_by_label("Value").fill(button)
+            click_twice(page.get_by_role("button", name=button))
+            expect(page.locator("main > .notice:visible")).to_have_text("The record was saved.")
+        page.get_by_role("button", name="Delete this record").click()
+        click_twice(page.get_by_role("dialog").get_by_role("button", name="Delete"))
+        expect(page.locator("main > .notice:visible")).to_have_text("The record was deleted.")
+        page.goto(shop.url("access"))
+        page.get_by_text("Create a token").click()
+        page.get_by_label("For the user").fill(user)
+        click_twice(page.get_by_role("button", name="Create token"))
+        expect(page.locator("#token")).to_contain_text("rh_")
+    assert [token.user for token in shop.client.admin.list_access().tokens].count(user) == 1
+    shop.client.admin.change_access(DeleteUser(user))
+
+
+def test_a_new_token_is_copied_and_a_reload_makes_no_other(page: Page, shop: Shop) -> None:
+    """It is shown once, with the ID by which it is revoked."""
+    page.context.grant_permissions(["clipboard-read"])
+    page.goto(shop.url("access"))
+    page.get_by_text("Create a token").click()
+    page.get_by_label("For the user").fill("dana")
+    page.get_by_label("Description").fill(MARKUP)
+    page.keyboard.press("Enter")
+    page.get_by_role("button", name="Copy").click()
+    expect(page.get_by_role("button", name="Copied")).to_be_visible()
+    token = page.evaluate("navigator.clipboard.readText()")
+    with Client(shop.nodes[0].grpc, token=token, timeout=60) as client:
+        assert client.whoami().user == "dana"
+    expect(page.get_by_role("status")).to_contain_text(sha256(token.encode()).hexdigest()[:12])
+    check_looks(page)
+    page.reload()
+    expect(page.get_by_role("status")).to_contain_text("revoke it and create another")
+    assert token not in page.content()
+    (created,) = [each for each in shop.client.admin.list_access().tokens if each.description == MARKUP]
+    shop.client.admin.change_access(RevokeToken(created.id))
+
+
+def test_a_user_and_a_role_are_replaced_only_on_request(page: Page, shop: Shop) -> None:
+    """A comma between grants is refused."""
+    admin = shop.client.admin
+    admin.change_access(Role("clerk", (Grant(Right.READ, MARKUP.encode()),)), User("carl", ("clerk",)))
+    before = admin.list_access()
+    page.goto(shop.url("access"))
+    page.get_by_text("Add a role").click()
+    page.get_by_label("Name of the role").fill("clerk")
+    page.get_by_role("textbox", name="Permissions").fill("read:a/, write:a/")
+    page.keyboard.press("Enter")
+    expect(page.locator("#error")).to_contain_text("would grant the prefix 'a/,'")
+    page.get_by_role("textbox", name="Permissions").fill("read:a/ write:a/")
+    page.keyboard.press("Enter")
+    expect(page.locator("#replace dd")).to_have_text([f"read:{MARKUP}", "read:a/ write:a/"])
+    check_looks(page)
+    page.get_by_role("link", name="Cancel").click()
+    page.get_by_text("Add a user").click()
+    page.get_by_label("Name of the user").fill("carl")
+    page.get_by_role("textbox", name="Roles").fill("support")
+    page.keyboard.press("Enter")
+    expect(page.locator("#replace dd")).to_have_text(["clerk", "support"])
+    assert admin.list_access() == before
+    page.get_by_role("button", name="Replace").click()
+    expect(page.get_by_role("row", name="carl")).to_contain_text("support")
+    admin.change_access(DeleteUser("carl"), DeleteRole("clerk"))
+
+
+def test_activity_says_that_it_hides_keys_and_a_refusal_leads_elsewhere(stranger: Page, shop: Shop) -> None:
+    """For a user who has only cluster.view."""
+    shop.client.admin.change_access(Role("viewer", (Grant(Right.CLUSTER_VIEW),)))
+    sign_in(stranger, shop.client.admin.create_user("vera", roles=["viewer"]))
+    with shop.load():
+        stranger.goto(shop.url("activity"))
+        expect(stranger.locator("#callers")).to_contain_text("webshop")
+        expect(stranger.locator("#hot-keys")).to_contain_text("Busy keys are hidden")
+    check_looks(stranger)
+    assert stranger.goto(shop.url("access")).status == 403
+    check_looks(stranger)
+    stranger.get_by_role("link", name="Go to Overview").click()
+    expect(stranger.locator("#health")).to_be_visible()
+
+
+def test_many_watches_leave_the_console_usable(page: Page, shop: Shop) -> None:
+    """They take turns with the browser's six connections, and none of them misses or repeats a change."""
+    tabs = [page.context.new_page() for _ in range(7)]
+    for number, tab in enumerate(tabs):
+        tab.goto(shop.url("watch?prefix=tabs/"))
+        expect(tab.locator("#watch-state")).to_contain_text("watching")
+        shop.client.set(f"tabs/{number}", "v")
+    assert page.goto(shop.url("records")).status == 200
+    for number, tab in enumerate(tabs):
+        expect(tab.locator("#watch tbody tr")).to_have_count(len(tabs) - number)
+        expect(tab.locator("#connection")).to_be_hidden()
+    expect(tabs[0].locator("#watch-state")).to_have_text("watching in turns with 6 other tabs, 7 so far")
+    for tab in tabs[1:]:
+        tab.goto("about:blank")
+    expect(tabs[0].locator("#watch-state")).to_have_text("watching, 7 so far")
+
+
+def test_going_back_to_a_watch_keeps_its_list(page: Page, shop: Shop) -> None:
+    """The changes of the meantime are added. After signing out, the tab keeps none of them."""
+    page.goto(shop.url("watch?prefix=back/"))
+    expect(page.locator("#watch-state")).to_have_text("watching")
+    shop.client.set("back/1", MARKUP)
+    page.get_by_role("link", name="back/1").click()
+    expect(page.locator("#value")).to_have_text(MARKUP)
+    shop.client.set("back/2", "v")
+    page.go_back()
+    expect(page.locator("#watch tbody .summary")).to_have_text(["v", MARKUP])
+    check_looks(page)
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.get_by_role("heading", name="Sign in")).to_be_visible()
+    page.wait_for_load_state()
+    assert page.evaluate("sessionStorage.length") == 0
+
+
+def test_going_back_from_a_conflict_keeps_the_typed_text(page: Page, shop: Shop) -> None:
+    """Saving it again is again a conflict, so the newer version is not replaced unasked."""
+    shop.client.set("draft", "old")
+    page.goto(shop.url("record/edit?key=draft"))
+    page.get_by_label("Value").fill(MARKUP)
+    shop.client.set("draft", "theirs")
+    for leave in (page.go_back, page.reload):
+        page.get_by_role("button", name="Save").click()
+        expect(page.locator("#error")).to_contain_text("Nothing was saved")
+        page.wait_for_load_state()
+        leave()
+        expect(page.locator("#draft")).to_be_visible()
+        expect(page.get_by_label("Value")).to_have_value(MARKUP)
+    check_looks(page)
+    page.get_by_role("button", name="Discard it").click()
+    expect(page.get_by_label("Value")).to_have_value("theirs")
+    page.get_by_label("Value").fill("merged")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("status")).to_contain_text("saved")
+    page.wait_for_load_state()
+    page.go_back()
+    expect(page.get_by_label("Value")).to_have_value("merged")
+    expect(page.locator("#draft")).to_be_hidden()
+
+
+def test_small_prefixes_nested_columns_and_a_download(page: Page, shop: Shop) -> None:
+    """A prefix that is not among the largest can be listed and opened."""
+    homes = {f"town/{number:03}/home/1": {"address": {"city": "Lyon" + "n" * number}} for number in range(200)}
+    shop.client.batch([Set(key, json.dumps(home)) for key, home in homes.items()])
+    page.goto(shop.url("records?prefix=town/&tree=on&age=0"))
+    page.get_by_role("link", name="160 smaller").click()
+    page.locator("#tree").get_by_role("link", name="000/").wait_for()
+    check_looks(page)
+    page.locator("#tree").get_by_role("link", name="000/").click()
+    expect(page.locator("#tree [aria-current]")).to_have_text("town/000/")
+    expect(page.locator("#tree").get_by_role("link", name="home/")).to_be_visible()
+    page.get_by_label("Columns").fill("address.city, adress")
+    page.keyboard.press("Enter")
+    expect(page.locator(".cell")).to_have_text("Lyon")
+    expect(page.get_by_text("No record on this page has adress.")).to_be_visible()
+    check_looks(page)
+    page.get_by_role("link", name="town/000/home/1").click()
+    with page.expect_download() as download:
+        page.get_by_role("link", name="Download").click()
+    assert download.value.suggested_filename == "town_000_home_1"
+
+
+@pytest.mark.parametrize("path", ["access", "ring", "indexes"])
+def test_the_buttons_of_a_table_are_on_the_screen_of_a_phone(page: Page, shop: Shop, path: str) -> None:
+    """Without scrolling sideways."""
+    page.set_viewport_size(NARROW)
+    page.goto(shop.url(path))
+    edges = page.locator(".actions > .quiet").evaluate_all("all => all.map(each => each.getBoundingClientRect().right)")
+    assert 0 < min(edges) <= max(edges) <= NARROW["width"]
+
+
+def test_a_plan_and_the_overview_name_dead_nodes(stranger: Page, shop: Shop) -> None:
+    """Without a quorum too, but only to a user who may see the cluster."""
+    page = stranger
+    sign_in(page, shop.tokens["root"])
+    try:
+        shop.nodes[2].kill()
+        expect(page.locator("#health-title")).to_contain_text("Degraded")
+        expect(figure(page, "#plot-storage", "on all disks")).to_contain_text("at least")
+        check_looks(page)
+        page.goto(shop.url("plan?action=decommission&node=node-2"))
+        expect(page.locator("form .notice").first).to_contain_text("node-3 is down")
+        expect(page.get_by_role("row", name="node-3").first.get_by_role("cell").nth(1)).to_have_text("0")
+        check_looks(page)
+        shop.nodes[1].kill()
+        page.goto(shop.url(""))
+        expect(page.locator("#health")).to_contain_text("refuses all requests")
+        assert page.reload().status == 200
+        expect(page.locator("#health")).to_contain_text(re.compile("do not answer: node-2.*node-3"))
+        expect(page.locator("#quotas")).to_have_text("Quotas are unknown right now.")
+        check_looks(page)
+        page.context.clear_cookies()
+        assert page.reload().status == 401
+        assert "node-" not in page.content()
+        sign_in(page, shop.tokens["dana"])
+        for path in ("", "ring", "activity"):
+            assert page.goto(shop.url(path)).status in (403, 503)
+            assert not re.search("node-[23]|order:", page.content())
+    finally:
+        for node in shop.nodes[1:]:
+            if not node.is_running:
+                node.start()
+        shop.wait_until_healthy()
+
+
+def test_without_a_quorum_figures_are_unknown(browser: Browser, tmp_path: Path) -> None:
+    """No node is called serving, and no advice needs a quorum. The cluster has no users."""
+    with running_nodes(node_processes(tmp_path, 3, ["--partitions", "4"])) as nodes, browser.new_context() as context:
+        page = context.new_page()
+        page.goto(f"http://{nodes[0].http}/")
+        expect(figure(page, "#health", "Keys")).to_have_text("0")
+        expect(page.get_by_text("serving", exact=True)).to_have_count(3)
+        for node in nodes[1:]:
+            node.kill()
+        for card, label in (("#health", "Keys"), ("#plot-storage", "records"), ("#transactions", "Prepared parts")):
+            expect(figure(page, card, label)).to_have_text("unknown")
+        expect(page.locator("#health")).to_contain_text("the system group has no leader", ignore_case=True)
+        expect(page.locator(".badge.good, #health code")).to_have_count(0)
+        check_looks(page)
+        page.get_by_role("link", name="Ring", exact=True).click()
+        expect(page.get_by_text("Nodes can't be changed")).to_be_visible()
+        expect(page.locator(".badge.good, .actions")).to_have_count(0)
+        check_looks(page)
+
+
 def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
     """First another node, then the one that serves the page and a watch. Both recover by themselves."""
     serving, other = shop.nodes[0], shop.nodes[2]
@@ -397,11 +648,15 @@ def test_an_open_node_warns_until_it_has_a_user(browser: Browser, tmp_path: Path
         "--replication-factor",
         "1",
     ]
-    with running_nodes([node]), browser.new_context(viewport=WIDE) as context, Client(endpoint, timeout=60) as client:
+    with running_nodes([node]), browser.new_context(viewport=WIDE) as context:
         page = context.new_page()
         page.goto(f"http://{node.http}/")
         expect(page.locator("#open")).to_contain_text("ringhold user create root")
         check_looks(page)
-        token = client.admin.create_user("root", roles=["admin"])
-        sign_in(page, token)
+        access = context.new_page()
+        access.goto(f"http://{node.http}/console/access")
+        check_looks(access)
+        command = access.locator("#first-user").text_content()
+        assert command == page.locator("#open code").text_content()
+        sign_in(page, run_ringhold(*shlex.split(command)[1:], "-o", "plain").stdout.strip())
         expect(page.locator("#open")).to_have_count(0)

@@ -38,6 +38,7 @@ NAMES = (
     *("where", "leading", "hash_tag", "explain", "name", "fields", "action", "node", "epoch", "token", "then"),
     *("roles", "rights", "expires_in", "purpose", "requests_per_s_max"),
     *("filter", "order", "allow_scan", "count", "columns", "stored", "tree", "age", "field1", "field2", "ended"),
+    *("form_id", "replace", "created", "smaller", "turn"),
 )
 TEXTS = (
     *("k", "", "1", "9" * 19, "lf", "crlf", "base64", "1ms", "never", "99999999d", "number", "NaN", "datetime", "a"),

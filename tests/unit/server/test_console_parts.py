@@ -26,6 +26,7 @@ from ringhold.node.server.console.on_demand import ConsoleOnDemand
 from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import shown_cluster
 from ringhold.node.server.console.pages.prefixes import prefix_tree
+from ringhold.node.server.console.pages.records import attachment_named
 from ringhold.node.server.console.rendering import Templates, static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
@@ -185,6 +186,22 @@ async def test_without_users_it_checks_names_and_certificates_and_edits() -> Non
             assert (saved.body, "Ringhold-TTL" in saved.headers) == (b"new", True)
             assert (await node.ask("POST /console/sign-in", None, ["Content-Length: 70000"])).status == 413
         assert node.is_idle
+
+
+@pytest.mark.parametrize(("led", "unavailable", "coverage"), [(2, [], "all"), (1, [0], "some"), (0, [0, 1], "none")])
+def test_sums_cover_only_the_partitions_with_a_leader(led: int, unavailable: list[int], coverage: str) -> None:
+    node = {"node": {"name": "a"}, "partitions_led": led}
+    status = cluster_pb2.StatusResponse(nodes=[node], unavailable_partitions=unavailable)
+    assert shown_cluster(status).coverage == coverage
+
+
+@pytest.mark.parametrize(
+    ("key", "name"),
+    [(b"order:1", "order_1"), (b'../a"\r\n;\xff.txt', "a_.txt"), (b"/", "value"), (b"x" * 999, "x" * 200)],
+)
+def test_a_download_is_named_after_its_key(key: bytes, name: str) -> None:
+    """No key can add to the header, or name a directory."""
+    assert attachment_named(key) == f"attachment; filename=\"{name}\"; filename*=UTF-8''{name}"
 
 
 def test_negative_stages_of_a_faulty_node_are_left_out():

@@ -75,6 +75,21 @@ def test_the_most_frequent_fields_get_the_columns() -> None:
     assert table_of(wide, chosen=["f80", "x"]) == (["f80", "x"], [["80", None]])
 
 
+def test_a_column_is_a_path() -> None:
+    """It leads through objects and arrays, and a dot within a name is written as the heading shows it."""
+    value = b'{"a": {"b": 1.50}, "a.b": 2, "items": [ {"n": NaN}, 3, {}, {"n": "x"} ], "laps": [[7], 8], "none": [ ]}'
+    chosen = ["a.b", r"a\.b", "items.n", "items.3.n", "laps.0.0", "laps.2", "a.b.c", "none.n"]
+    assert table_of(value, chosen=chosen) == (chosen, [["1.50", "2", '[NaN, "x"]', "x", "7", None, None, None]])
+    assert table_of(value)[0][:2] == ["a", r"a\.b"]
+
+
+@pytest.mark.long
+def test_a_column_reaches_the_end_of_a_long_array() -> None:
+    """That is read in pieces."""
+    value = json.dumps({"a": [*range(30_000), {"b": 1}]}).encode()
+    assert table_of(value, chosen=["a.29999", "a.b"])[1] == [["29999", "[1]"]]
+
+
 @pytest.mark.parametrize("shift", range(12))
 def test_a_long_string_is_cut_between_its_escapes(shift: int) -> None:
     """Wherever the limit falls."""

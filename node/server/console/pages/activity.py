@@ -5,19 +5,24 @@ from typing import Final
 import msgspec
 
 from .....api.errors import TRANSIENT_ERRORS
-from .....api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, RequestStages
+from .....api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, RequestStages
 from ..visit import PageRoute, RenderedPage, Visit, page
 
 ROWS_MAX = 20
 STAGES: Final = ("queue", "forward", "append", "sync", "apply", "other")
 
 
-async def plotted_sample(visit: Visit) -> str:
-    """The counters of each node as JSON. static/plots.js keeps them, and plots their differences."""
+async def plotted_activity(visit: Visit) -> ActivityResponse:
+    """The counters of the nodes. Empty during an outage: the plots get a gap, and the health is still shown."""
     try:
-        answer = await visit.run(ActivityRequest(limit=1))
-    except TRANSIENT_ERRORS:  # the plots get a gap, and the health is shown when it matters most
-        return "{}"
+        answer: ActivityResponse = await visit.run(ActivityRequest(limit=1))
+    except TRANSIENT_ERRORS:
+        return ActivityResponse()
+    return answer
+
+
+def sample_json(answer: ActivityResponse, coverage: str) -> str:
+    """The counters for static/plots.js, which plots their differences. `coverage` is that of the partitions."""
     nodes = {
         node.name: {
             "uptime_s": node.uptime_s,
@@ -30,7 +35,9 @@ async def plotted_sample(visit: Visit) -> str:
         }
         for node in answer.nodes
     }
-    return msgspec.json.encode(nodes).decode()
+    return msgspec.json.encode(
+        {"nodes": nodes, "lacks_nodes": bool(answer.silent_nodes), "coverage": coverage}
+    ).decode()
 
 
 def stage_spans(stages: RequestStages) -> list[tuple[str, float, float, float]]:

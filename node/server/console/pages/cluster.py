@@ -1,6 +1,6 @@
 """The pages about the cluster: the overview, the ring with its nodes, and the plan of a change to a node."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 from itertools import islice
@@ -14,13 +14,13 @@ from .....api.cli.views.health import HEALTH_STYLES
 from .....api.cli.views.waiting_transactions import cluster_transactions
 from .....api.client._core.wire import result_of
 from .....api.client.results import ClusterStatus, Move, PlannedMove
-from .....api.errors import Reason, error_for
-from .....api.proto.ringhold.v1 import cluster_pb2
+from .....api.errors import TRANSIENT_ERRORS, Reason, error_for
+from .....api.proto.ringhold.v1 import cluster_pb2, usage_pb2
 from ....admin.health_advice import advice_by_reason
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page
-from .activity import plotted_sample
+from .activity import plotted_activity, sample_json
 from .prefixes import listed_quotas
 
 COLOURS = 8
@@ -52,6 +52,21 @@ class ShownCluster:
     def health_word(self) -> str:
         return HEALTH_STYLES[self.status.health][0]
 
+    @property
+    def coverage(self) -> str:
+        """Whether the sums have "all", "some" or "none" of the partitions. Only its leader counts a partition."""
+        if not self.status.unavailable_partitions:
+            return "all"
+        return "some" if any(each.partitions_led for each in self.status.nodes) else "none"
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether each node that answers is known to serve requests for all keys."""
+        return self.status.health != "NOT_SERVING" and not self.has_problem(Reason.RULES_OUTDATED)
+
+    def has_problem(self, reason: str) -> bool:
+        return any(problem.reason == reason for problem in self.status.problems)
+
 
 def shown_cluster(answer: cluster_pb2.StatusResponse) -> ShownCluster:
     moves = sorted(answer.moves, key=lambda move: move.step == cluster_pb2.MOVE_STEP_WAITING)[:MOVES_SHOWN_MAX]
@@ -70,15 +85,25 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
     cluster = shown_cluster(await visit.run(cluster_pb2.StatusRequest()))
     visit.open_nodes = open_names(cluster.status)
     lines = [*version_lines(cluster.status), *islice(notes(cluster.status), NOTES_SHOWN_MAX)]
+    activity = await plotted_activity(visit)
     return page(
         "overview",
         cluster=cluster,
         advice=advice_by_reason(problem.reason for problem in cluster.status.problems),
         transactions=cluster_transactions(cluster.status),
         notes=[line.plain.strip() for line in lines if line.style != "dim"],
-        quotas=await listed_quotas(visit),
-        sample=await plotted_sample(visit),
+        quotas=await known_quotas(visit),
+        sample=sample_json(activity, cluster.coverage),
+        activity=activity,
     )
+
+
+async def known_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage] | None:
+    """None during an outage, in which a node with users answers only for the status."""
+    try:
+        return await listed_quotas(visit)
+    except TRANSIENT_ERRORS:
+        return None
 
 
 async def ring(visit: Visit) -> RenderedPage:

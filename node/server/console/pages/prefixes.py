@@ -14,6 +14,8 @@ from ....usage.tree import SEPARATORS_DEFAULT
 from ..visit import PageRoute, RenderedPage, Visit, page
 
 CHILDREN_MAX = 40
+LISTED_CHILDREN_MAX = 1_000
+"""With the field `smaller`, the tree has only the children of the page's prefix, and this many of them."""
 ANCESTORS_MAX = 8
 AGE_S_DEFAULT = 120
 """While somebody looks around, a node counts each part of the tree at most once in this time."""
@@ -35,6 +37,7 @@ class RemainderLine:
     """The line for the records of a prefix that are in none of the lines above it."""
 
     depth: int
+    parent: bytes
     records: int
     size: int
     prefixes: int
@@ -81,7 +84,8 @@ def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iter
             yield from lines_below(child, opened, depth + 1)
     records = usage.records - sum(each.records for each in usage.children)
     if usage.children and records:
-        yield RemainderLine(depth, records, size_of(usage) - sum(map(size_of, usage.children)), usage.children_omitted)
+        size = size_of(usage) - sum(map(size_of, usage.children))
+        yield RemainderLine(depth, usage.prefix, records, size, usage.children_omitted)
 
 
 async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
@@ -90,14 +94,24 @@ async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
     return answer.quotas
 
 
+def is_among_omitted(prefix: bytes, parent: usage_pb2.PrefixUsage) -> bool:
+    is_child = prefix != parent.prefix and prefix[-1] in SEPARATORS_DEFAULT
+    return is_child and parent.children_omitted > 0 and all(child.prefix != prefix for child in parent.children)
+
+
 async def prefix_tree(visit: Visit) -> PrefixTree:
     """The prefix of the page among its siblings, with its children. An error of the count leaves the page usable."""
     prefix = visit.key("prefix")
-    root = parent_of(prefix)
+    root = prefix if visit.text("smaller") else parent_of(prefix)
+    depth, limit = (1, LISTED_CHILDREN_MAX) if visit.text("smaller") else (2, CHILDREN_MAX)
     age_s = min(visit.number("age"), AGE_S_MAX) if visit.text("age") else AGE_S_DEFAULT
-    request = usage_pb2.CountUsageRequest(prefix=root, depth=2, limit=CHILDREN_MAX, max_age_ms=1000 * age_s)
+    request = usage_pb2.CountUsageRequest(prefix=root, depth=depth, limit=limit, max_age_ms=1000 * age_s)
     try:
         answer = await visit.run(request)
+        if is_among_omitted(prefix, answer.root):  # it takes the place of its parent, or it could not be opened
+            root = request.prefix = prefix
+            request.depth = 1
+            answer = await visit.run(request)
         quotas = {each.prefix: each for each in await listed_quotas(visit)}
     except RingholdError as error:
         return PrefixTree(ancestors_of(root), age_s, error=error)

@@ -1,9 +1,11 @@
 """The pages that scan, show, edit and delete records."""
 
+import re
 from collections.abc import Sequence
 from datetime import timedelta
 from math import ceil
 from typing import Final
+from urllib.parse import quote
 
 from aiohttp import web
 
@@ -31,6 +33,7 @@ from .prefixes import prefix_tree
 from .tables import ROWS_MAX, query_fields_of, table_of
 
 ENTRIES_SHOWN_MAX = 64
+FILE_NAME_BYTES_MAX = 200
 
 
 async def scan(visit: Visit) -> RenderedPage:
@@ -78,8 +81,19 @@ async def show(visit: Visit) -> RenderedPage:
 
 async def download(visit: Visit) -> web.Response:
     record = await visit.run(kv_pb2.GetRequest(key=visit.key()))
-    headers = [*visit.call.headers, ("Content-Disposition", 'attachment; filename="value"')]
+    headers = [*visit.call.headers, ("Content-Disposition", attachment_named(visit.key()))]
     return web.Response(body=record.value, headers=headers, content_type="application/octet-stream")
+
+
+def attachment_named(key: bytes) -> str:
+    """The Content-Disposition (RFC 6266) of a download. Its name is the end of the key, without what a name can't have.
+
+    >>> attachment_named("img/Köln 1.png".encode()).split("; ")
+    ['attachment', 'filename="img_K_ln_1.png"', "filename*=UTF-8''img_K%C3%B6ln_1.png"]
+    """
+    name = re.sub(r"[^\w.-]+", "_", key[-FILE_NAME_BYTES_MAX:].decode(errors="replace")).strip("._-") or "value"
+    in_ascii = re.sub(r"[^ -~]", "_", name)
+    return f"attachment; filename=\"{in_ascii}\"; filename*=UTF-8''{quote(name)}"
 
 
 async def edit(visit: Visit) -> RenderedPage:

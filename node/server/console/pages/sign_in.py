@@ -30,17 +30,11 @@ async def sign_in(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         token = visit.text("token").strip()
         visit.identify(check_token(token))
-        then, request = visit.text("then"), visit.call.request
+        then = visit.text("then")
         response = visit.redirect(then if OWN_ADDRESS.fullmatch(then) else CONSOLE_PREFIX)
         if visit.permissions is not None:
-            response.set_cookie(
-                visit.cookie_name,
-                session_cookie(token, visit.context.secrets, wall_clock_ms()),
-                path=CONSOLE_PREFIX,
-                httponly=True,
-                samesite="Strict",
-                secure=request.secure or request.headers.get("Origin", "").startswith("https:"),  # or a proxy has TLS
-            )
+            cookie = session_cookie(token, visit.context.secrets, wall_clock_ms())
+            visit.set_cookie(response, visit.cookie_name, cookie)
         return response
     return form(visit)
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from .....api._internal.values.paths import why_other_notation
 from ....runtime.slices import with_pauses
 from ...rest.problems import malformed
 from ..record_table import COLUMNS_MAX, RecordTable, StoredRecord, plain_table, record_table
@@ -11,12 +12,15 @@ ROWS_MAX = 50
 
 
 async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
-    """The table for a page. The form field `columns` chooses JSON members; `stored` shows raw values instead."""
+    """The table for a page. The form field `columns` has paths of fields; `stored` shows raw values instead."""
     if visit.text("stored"):
         return plain_table(records)
     names = [name for each in visit.text("columns").split(",") if (name := each.strip())]
     if len(names) > COLUMNS_MAX:
         raise malformed(f"a table has at most {COLUMNS_MAX} columns")
+    for name in names:
+        if problem := why_other_notation(name):
+            raise malformed(problem)
     return await with_pauses(record_table(records, names))
 
 

@@ -6,9 +6,12 @@ from aiohttp import web
 
 from .....api.errors import RingholdError
 from .....api.proto.ringhold.v1 import kv_pb2
-from ...rest.events import KINDS, STREAM_HEADERS, WatchParameters, problem_event, retry_response, send_events
+from ...rest.events import KINDS, STREAM_HEADERS, WatchParameters, problem_event, send_events
 from ..value_display import SUMMARY_CHARACTERS_MAX, key_text, summary
 from ..visit import METHOD_BY_REQUEST, PageRoute, RenderedPage, Visit, link, page
+
+TURN = "1s"
+"""How long a stream lasts if its browser has too many watches to keep a connection for each."""
 
 
 async def watch_page(visit: Visit) -> RenderedPage:
@@ -33,18 +36,16 @@ def change_row(change: kv_pb2.Change) -> dict[str, object]:
 
 
 async def watch_events(visit: Visit) -> web.StreamResponse:
-    """Stream the changes. Every error is sent as an event, because an EventSource can't read an error's body."""
+    """Stream the changes. Every error is sent as an event, whether the stream has begun or not."""
     call = visit.call
     prefix = visit.key("prefix").decode(errors="surrogateescape")
-    last_event_id = call.request.headers.get("Last-Event-ID", "")
-    given = WatchParameters(prefix=prefix, after=visit.text("after"), last_event_id=last_event_id)
+    given = WatchParameters(prefix=prefix, after=visit.text("after"), duration=TURN if visit.text("turn") else "")
     try:
         visit.identify()
         call.admit(METHOD_BY_REQUEST[kv_pb2.WatchRequest])
         return await send_events(call, given, change_row)
     except RingholdError as error:
-        final = web.Response(body=problem_event(error), headers=[*call.headers, *STREAM_HEADERS])
-        return retry if (retry := retry_response(call, error)) is not None else final
+        return web.Response(body=problem_event(error), headers=[*call.headers, *STREAM_HEADERS])
 
 
 ROUTES: Final = (

@@ -10,6 +10,7 @@ const pause = document.getElementById("pause");
 const isRetried = "retried" in document.body.dataset;
 let answeredAt = new Date();
 let isLeaving = false;
+let sentAt = -Infinity;
 
 export const isPaused = () => pause.classList.contains("paused");
 
@@ -23,6 +24,18 @@ export function offerPause(resumed) {
     label();
     if (!isPaused()) resumed?.();
   });
+}
+
+// What a page keeps for the time that the reader returns to it. It stays in this tab, and only its user gets it back.
+export function keep(name, content) {
+  sessionStorage.setItem(name, JSON.stringify({ user: document.body.dataset.user, address: location.href, content }));
+}
+
+// The kept content if the reader has returned to this page or reloaded it, and otherwise null.
+export function kept(name) {
+  const found = JSON.parse(sessionStorage.getItem(name));
+  const hasReturned = ["back_forward", "reload"].includes(performance.getEntriesByType("navigation")[0]?.type);
+  return hasReturned && found?.user === document.body.dataset.user && found.address === location.href ? found.content : null;
 }
 
 // Links to this page at the other nodes that answered last. Behind a proxy their addresses would be of no use.
@@ -89,13 +102,31 @@ async function keepRefreshing() {
   }
 }
 
-document.addEventListener("submit", (event) => (isLeaving = event.target.matches("#sign-out")));
+// A form that changes something is sent once, also after a double click. One that got no answer can be sent again.
+document.addEventListener("submit", (event) => {
+  if (event.target.method !== "post") return;
+  if (performance.now() - sentAt < TIMEOUT_MS) return event.preventDefault();
+  sentAt = performance.now();
+  isLeaving = event.target.matches("#sign-out");
+});
+addEventListener("pageshow", () => (sentAt = -Infinity));
+
+for (const button of document.querySelectorAll("[data-copies]")) {
+  button.hidden = false;
+  button.addEventListener("click", () => {
+    getSelection().selectAllChildren(document.getElementById(button.dataset.copies));
+    // Without HTTPS there is no navigator.clipboard.
+    button.textContent = document.execCommand("copy") ? "Copied" : "Press Ctrl-C";
+  });
+}
 
 if (live) offerPause();
 setTimeout(keepRefreshing, INTERVAL_MS);
 
 // A message about what was done is not repeated when the page is loaded again.
 const address = new URL(location);
+if (address.searchParams.has("ended")) sessionStorage.clear(); // after signing out, no record stays in the tab
+if (["saved", "unchanged"].includes(address.searchParams.get("done"))) sessionStorage.removeItem("draft");
 if (address.searchParams.has("done")) {
   address.searchParams.delete("done");
   history.replaceState(null, "", address);

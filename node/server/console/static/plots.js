@@ -49,6 +49,14 @@ function pointOf(time, sample, before) {
   return { ...point, median: quantile(buckets, 0.5), p99: quantile(buckets, 0.99) };
 }
 
+// Says which figures of a point lack nodes or partitions, and which lack all of them.
+function withCoverage(point, { nodes, lacks_nodes, coverage }) {
+  if (!Object.keys(nodes).length) return { ...point, unknown: Object.keys(point) };
+  const partial = lacks_nodes ? ["operations", "errors", "disk"] : [];
+  if (coverage === "none") return { ...point, stored: null, partial, unknown: ["stored"] };
+  return { ...point, partial: coverage === "some" ? [...partial, "stored"] : partial };
+}
+
 // Returns the function that draws the kept points. `steps` are the allowed distances of the lines of the grid.
 function plot(name, fields, text, steps) {
   const card = document.getElementById(`plot-${name}`);
@@ -63,8 +71,9 @@ function plot(name, fields, text, steps) {
   };
   const showFigures = (at) =>
     fields.forEach((field, number) => {
-      const value = kept.points.at(at ?? -1)?.[field];
-      figures[number].textContent = value == null ? "–" : text(value);
+      const { [field]: value, partial, unknown } = kept.points.at(at ?? -1) ?? {};
+      const known = value == null ? "–" : `${partial?.includes(field) ? "at least " : ""}${text(value)}`;
+      figures[number].textContent = unknown?.includes(field) ? "unknown" : known;
     });
   const clock = (time) => new Date(time * 1000).toLocaleTimeString("en-GB");
   const lines = figures.map((figure, number) => {
@@ -103,8 +112,8 @@ function record() {
   const isAfterGap = time - kept.time > GAP_S;
   kept.points = kept.points.filter((point) => point.time > time - WINDOW_S && point.time < time);
   if (isAfterGap && kept.points.length) kept.points.push({ time: time - 0.001 });
-  kept.points.push(pointOf(time, sample, isAfterGap ? {} : kept.sample));
-  Object.assign(kept, { time, sample });
+  kept.points.push(withCoverage(pointOf(time, sample.nodes, isAfterGap ? {} : kept.sample), sample));
+  Object.assign(kept, { time, sample: sample.nodes });
   sessionStorage.setItem(storageKey, JSON.stringify(kept));
 }
 
