@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ._internal.wire.commands import COMMAND_NUMBER_BYTES_MAX
-from .errors import InvalidRequest, Reason
+from .errors import InvalidRequest, Reason, format_key
 
 KIB = 1024
 MIB = 1024 * KIB
@@ -83,7 +83,9 @@ class Limits:
         if not key:
             raise InvalidRequest(Reason.KEY_EMPTY, "the key is empty")
         if len(key) > self.key_bytes_max:
-            raise too_large(Reason.KEY_TOO_LARGE, "the key", len(key), self.key_bytes_max)
+            error = too_large(Reason.KEY_TOO_LARGE, "the key", len(key), self.key_bytes_max)
+            name_key(error, key)
+            raise error
 
     def check_value(self, value: bytes) -> None:
         if len(value) > self.value_bytes_max:
@@ -144,3 +146,13 @@ def too_large(reason: Reason, what: str, size: int, limit: int) -> InvalidReques
     """The error for an input that exceeds its limit in bytes."""
     message = f"{what} has {size} bytes, at most {limit} are allowed"
     return InvalidRequest(reason, message, {"size": str(size), "limit": str(limit)})
+
+
+def name_key(error: Exception, key: bytes) -> None:
+    """Says in the error of an operation which one it is, among the others of a batch or a transaction."""
+    place = f"for the key {format_key(key)}"
+    if isinstance(error, InvalidRequest):
+        error.message = f"{error.message} ({place})"
+        error.args = (error.message,)
+    else:
+        error.add_note(place)

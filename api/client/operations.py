@@ -32,7 +32,7 @@ from .._internal.arguments import (
     wrong_type,
 )
 from .._internal.documents.json_values import digits_of, encode_json
-from .._internal.documents.untyped_json import encode_patched
+from .._internal.documents.untyped_json import encode_patched, limited_patch_depth
 from .._internal.indexes.index_values import (
     INDEX_VALUE,
     INDEX_VALUE_TYPES,
@@ -43,6 +43,7 @@ from .._internal.indexes.index_values import (
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from .._internal.wording import worded
 from ..errors import InvalidRequest, Reason
+from ..limits import name_key
 from ..proto.ringhold.v1 import kv_pb2
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
@@ -219,7 +220,8 @@ class Patch(Conditional):
     literal_names: bool = False
 
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
-        request.key, request.upsert = to_bytes("key", self.key), check_bool("upsert", self.upsert)
+        request.key = to_bytes("key", self.key)
+        request.upsert = check_bool("upsert", self.upsert)
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
         if self.ttl is not None and self.keep_ttl:
@@ -344,12 +346,17 @@ def add_operation(batch: kv_pb2.BatchRequest, operation: Operation) -> Operation
         )
     # Filled in place, which costs less than creating a message and copying it.
     request: Any = getattr(batch.operations.add(), OPERATION_KINDS[operation._request_type])
-    operation._fill(request)
-    if isinstance(operation, Conditional):
-        fill_condition(request, operation.if_absent, operation.if_present, operation.if_version)
-        if operation.request_id is not None:
-            request.request_id = check_request_id(operation.request_id)
-        check_anchor(operation.anchor)
+    try:
+        operation._fill(request)
+        if isinstance(operation, Conditional):
+            fill_condition(request, operation.if_absent, operation.if_present, operation.if_version)
+            if operation.request_id is not None:
+                request.request_id = check_request_id(operation.request_id)
+            check_anchor(operation.anchor)
+    except (TypeError, ValueError) as error:
+        if request.key:  # it is filled in first
+            name_key(error, request.key)
+        raise
     return request  # type: ignore[no-any-return]
 
 
@@ -420,7 +427,8 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
 
 def merge_text(merge: Fields | None) -> bytes:
     if isinstance(merge, Mapping):
-        return encode_patched(dict(merge))
+        with limited_patch_depth():
+            return encode_patched(dict(merge))
     if not isinstance(merge, str | bytes | None):
         raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', merge)
     return to_bytes("merge", merge or b"")

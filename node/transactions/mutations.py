@@ -12,7 +12,7 @@ from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import READ_LESS
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
-from ...api.limits import MIB, TTL_MS_MAX, Limits
+from ...api.limits import MIB, TTL_MS_MAX, Limits, name_key
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.access import Permissions, Right
 from ..statemachine.branches import READ_BYTES_MAX
@@ -156,7 +156,11 @@ def operation_of(request: MutationRequest, limits: Limits) -> bytes:
             condition = condition_of(request.condition)
         elif request.condition.wrapped.ByteSize():  # an empty one requires nothing
             condition = condition_of(request.condition.wrapped)
-    return MUTATIONS[type(request)].encode(request, condition, limits)
+    try:
+        return MUTATIONS[type(request)].encode(request, condition, limits)
+    except InvalidRequest as error:
+        name_key(error, request.key)
+        raise
 
 
 def previous_not_allowed() -> InvalidRequest:

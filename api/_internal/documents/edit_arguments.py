@@ -15,7 +15,7 @@ from ..filters.parsing import ConditionParser, filter_text
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
 from .json_values import digits_of, encode_json, to_json_types
 from .lists import has_converting, joined
-from .untyped_json import encode_patched, time_refusal
+from .untyped_json import encode_patched, limited_patch_depth, time_refusal
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -51,15 +51,18 @@ def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, A
             # A string is iterable, and a list may be meant as one element, so nothing is guessed.
             if kind in LIST_KINDS and not isinstance(operands[path], list | tuple | AbstractSet):
                 raise wrong_type(f"{name}[{path!r}]", "a list of values, also for one value", operands[path])
-            yield kind, path, python_scalars(operands[path])
+            with limited_patch_depth():
+                operand = python_scalars(operands[path])
+            yield kind, path, operand
 
 
 def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
     """Adds the edits in the arguments. Nodes check their limits."""
     for kind, path, operand in given_edits(arguments):
         name = f"{kind.name.lower()}[{path!r}]"
-        text = operand_text(kind, name, operand)
-        compared = _list_text(operand, _compared_text) if kind in CONVERTING_KINDS else b""
+        with limited_patch_depth():
+            text = operand_text(kind, name, operand)
+            compared = _list_text(operand, _compared_text) if kind in CONVERTING_KINDS else b""
         text = with_resolved_zones(text) if kind in ZONED_KINDS else text
         add_edit(edits, kind, to_bytes(name, path).decode(), text, compared=with_resolved_zones(compared))
 

@@ -6,14 +6,16 @@ are refused, apart from times in UTC. See docs/guide/records.md.
 
 import json
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 
+from ...errors import InvalidRequest, Reason
 from ..arguments import to_bytes
+from .json_texts import DEPTH_MAX
 from .json_values import dumped_model, encode_json, places_in, to_json_types
 
 TYPED_WAY = "or use a collection, which converts it"
@@ -53,6 +55,16 @@ def encode_patched(value: object) -> bytes:
         return encode_json(value, _patched_form)
     except Misread as misread:
         raise _located(misread, value) from None
+
+
+@contextmanager
+def limited_patch_depth() -> Iterator[None]:
+    """Refuses a patch that is too deep for Python to encode, as a node refuses any that is beyond the limit."""
+    try:
+        yield
+    except RecursionError:
+        message = f"the patch is nested more than {DEPTH_MAX} levels deep"
+        raise InvalidRequest(Reason.PATCH_INVALID, message, {"limit": str(DEPTH_MAX)}) from None
 
 
 def time_refusal(value: object) -> ValueError | None:

@@ -1,7 +1,7 @@
 """Sends the calls of one client, and holds the state that its views, collections and transactions share."""
 
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
@@ -14,11 +14,13 @@ from ...errors import Reason, RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.check_history import CheckHistory
+from .._core.checked_operations import CheckedOperations, is_short
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.declared_indexes import RecentIndexes
 from .._core.outside_calls import note_batch, note_batch_results
 from .._core.retry_groups import OperationResult
+from .._core.set_many import SetMany
 from .._transport.probes import SocketProber
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
@@ -143,27 +145,40 @@ class AsyncSender:
         return await self.run(self.core.bulk_read(request, timeout))
 
     async def batch(
-        self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None
+        self, operations: Sequence[Operation], request_id: bytes | None, timeout: Duration | None
     ) -> list[OperationResult]:
         """Runs a batch, in chunks if it is long. It checks all operations before it sends the first."""
-        whole = self.core.batch(operations, request_id, timeout)
-        outside = note_batch(self.core.routing, whole.operations)
-        if whole.surely_fits:
+        if is_short(operations):
+            whole = self.core.batch(operations, request_id, timeout)
+            outside = note_batch(self.core.routing, operations)
             results = whole.results(await self.connections.run_all(whole.calls, self.outcome_of))
         else:
-            from .._core.long_batch import LongBatch
-
-            if not self.core.routing.cluster_id:  # the topology has the limits
-                await self.bulk_read(TopologyRequest(), timeout)
-            batch = LongBatch(whole=whole, given_id=request_id, reported=self.core.routing.batch_limits)
-            for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
-                batch.check(markers, await self.connections.run_all(markers.calls, self.outcome_of))
-            for chunk in batch.chunks():
-                batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
-            results = batch.results
+            checked = CheckedOperations(operations, self.core.config.message_bytes_max)
+            outside = note_batch(self.core.routing, operations)
+            results = await self._long_batch(checked, request_id, timeout)
         if outside is not None:
-            note_batch_results(outside, whole.operations, results)
+            note_batch_results(outside, operations, results)
         return results
+
+    async def _long_batch(
+        self, checked: CheckedOperations, request_id: bytes | None, timeout: Duration | None
+    ) -> list[OperationResult]:
+        from .._core.long_batch import may_be_cut
+
+        if not self.core.routing.cluster_id and may_be_cut(checked):  # the topology has the limits
+            await self.bulk_read(TopologyRequest(), timeout)
+        batch = self.core.long_batch(checked, request_id, timeout)
+        for markers in batch.markers(self.core.routing):  # they use up the caller's request ID
+            batch.check(markers, await self.connections.run_all(markers.calls, self.outcome_of))
+        for chunk in batch.chunks():
+            batch.record(chunk, await self.connections.run_all(chunk.calls, self.outcome_of))
+        return batch.results
+
+    async def sort_if_long(self, call: SetMany, timeout: Duration | None) -> None:
+        if call.is_long:
+            if not self.core.routing.partition_count:
+                await self.bulk_read(TopologyRequest(), timeout)
+            call.sort(self.core.routing.partition_count)
 
     async def outcome_of(self, call: Call[Result]) -> Result | RingholdError:
         try:

@@ -40,17 +40,20 @@ class AsyncTransaction:
 
     def when(self, *comparisons: Comparison) -> Self:
         """Adds comparisons, all of which must hold for the `then` operations to run."""
+        self._core.check_sizes(*comparisons)
         self._parts.when.extend([comparison_of(each) for each in comparisons])
         return self
 
     def then(self, *operations: Operation) -> Self:
         """Adds operations to execute if all comparisons hold. Each one sees the effects of earlier ones."""
+        self._core.check_sizes(*operations)
         self._parts.then.extend(branch_of(operations))
         self._operations += operations
         return self
 
     def otherwise(self, *operations: Operation) -> Self:
         """Adds operations to execute if any comparison fails."""
+        self._core.check_sizes(*operations)
         self._parts.otherwise.extend(branch_of(operations))
         self._operations += operations
         return self

@@ -228,6 +228,7 @@ class TransactionScope(Generic[Decoded, Key]):
             encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key), given)
             entries = {} if indexes is None else indexes
             write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
+            sender_of(self._space.client).core.check_sizes(write)
             self._reads.write(whole_key, write, self._space._before_write)
             if given:  # the function may go on editing the value, and set it again
                 self._reads.given[whole_key] = self._space._remembered(encoded, value, given)

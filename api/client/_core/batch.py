@@ -57,10 +57,6 @@ class BatchCall(Call[list[OperationResult]]):
         return self._request.ByteSize()
 
     @property
-    def list_items(self) -> int:
-        return sum(map(list_items_in, self._requests))
-
-    @property
     def encoded(self) -> Sequence[kv_pb2.Operation]:
         return self._request.operations
 
@@ -239,15 +235,6 @@ class BatchCall(Call[list[OperationResult]]):
 def is_transient(error: RingholdError) -> bool:
     """Whether a read would be retried after this error."""
     return ReadRetryState().record_error(error) is None
-
-
-def list_items_in(request: object) -> int:
-    """Counts the index entries or edits of an operation, which count towards a node's limit of protobuf fields."""
-    if isinstance(request, kv_pb2.SetRequest):
-        return len(request.indexes)
-    if isinstance(request, kv_pb2.PatchRequest):
-        return len(request.add) + len(request.edits.fields) + len(request.edits.forms)
-    return 0
 
 
 def wrong_number_of_results() -> RingholdError:

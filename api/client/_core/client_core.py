@@ -42,17 +42,20 @@ from .calls import (
     ResolveCall,
     SegmentCall,
 )
+from .checked_operations import CheckedOperations
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
 from .outside_calls import note_bulk_request, note_query, noted
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id
 from .routing import Prober, Routing
+from .size_refusals import check_sendable, content_of
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of
 from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 if TYPE_CHECKING:
+    from .long_batch import LongBatch
     from .tickets import TurnTicket
     from .traced_calls import CallTracer
 
@@ -131,6 +134,8 @@ class ClientCore:
 
     def get(self, key: Text, timeout: Duration | None, consistency: Consistency = "linearizable") -> Call[Record]:
         key = key if type(key) is bytes else to_bytes("key", key)
+        if len(key) > self.config.message_bytes_max:
+            check_sendable(key, None, self.config.message_bytes_max)
         request = kv_pb2.GetRequest()  # faster than with keywords
         request.key, request.consistency = key, (level := consistency_of(consistency))
         timeout_s = self._timeout_s if timeout is None else self.call_timeout_s(timeout)
@@ -140,6 +145,7 @@ class ClientCore:
     def mutate(
         self, mutation: Mutation, timeout: Duration | None = None, return_previous: bool = False
     ) -> Call[int | WithPrevious]:
+        self.check_sizes(mutation)
         request: Any = mutation._request_type()
         mutation._fill(request)
         fill_condition(request, mutation.if_absent, mutation.if_present, mutation.if_version)
@@ -149,6 +155,7 @@ class ClientCore:
         """Creates the call of a patch, which returns the version, or the new `Record` with `return_record`."""
         if not check_bool("return_record", return_record):
             return cast("Call[int | Record]", self.mutate(patch, timeout))
+        self.check_sizes(patch)
         request = kv_pb2.PatchRequest(return_record=True)
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
@@ -221,16 +228,33 @@ class ClientCore:
         return ResolveCall(self._context, request.key, self.call_timeout_s(timeout), request, wire.resolution_of)
 
     def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None) -> SplitBatch:
-        checked = check_operations(operations)
-        for each in checked:
+        """Creates the calls of a batch that fits into one request."""
+        listed = check_operations(operations)
+        timeout_s, request_id = self.call_timeout_s(timeout), self._batch_id(listed, request_id)
+        return SplitBatch(context=self._context, operations=listed, timeout_s=timeout_s, request_id=request_id)
+
+    def long_batch(self, checked: CheckedOperations, request_id: bytes | None, timeout: Duration | None) -> "LongBatch":
+        """Creates a batch of any length. It is cut unless the topology has reported limits that allow it."""
+        from .long_batch import LongBatch
+
+        return LongBatch(
+            checked=checked,
+            request_id=self._batch_id(checked.operations, request_id),
+            given_id=request_id,
+            reported=self.routing.batch_limits,
+            new_batch=partial(SplitBatch, context=self._context, timeout_s=self.call_timeout_s(timeout)),
+        )
+
+    def _batch_id(self, operations: Iterable[Operation], request_id: bytes | None) -> bytes:
+        for each in operations:
             if (given := getattr(each, "request_id", None) or request_id) and isinstance(each, Mutation):
                 check_repetition(given, each.anchor)
-        return SplitBatch(
-            context=self._context,
-            operations=checked,
-            timeout_s=self.call_timeout_s(timeout),
-            request_id=check_request_id(request_id) or self._request_id(None),
-        )
+        return check_request_id(request_id) or self._request_id(None)
+
+    def check_sizes(self, *operations: object) -> None:
+        """Raises InvalidRequest for an operation or a comparison whose key or value fits into no message."""
+        for each in operations:
+            check_sendable(getattr(each, "key", b""), content_of(each), self.config.message_bytes_max)
 
     def bulk_read(
         self, request: Message, timeout: Duration | None, parse: Callable[[Any], Any] = lambda response: response

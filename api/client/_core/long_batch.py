@@ -11,21 +11,21 @@ differ. So a batch that is cut first uses up the caller's id in each partition t
 whose condition fails. The partition stores that outcome, and rejects any other command with the same id.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 
 from ..._internal.arguments import to_bytes
 from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
 from ..._internal.wire.status import LOGGED_REFUSALS
-from ...errors import TRANSIENT_ERRORS, InDoubt, KeyNotFound, Reason, RingholdError, error_for
+from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
-from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Delete, Get, Operation, Touch
-from .batch import list_items_in
+from .checked_operations import CheckedOperations
 from .retry_groups import OperationResult
 from .retry_state import without_doubt
 from .routing import Routing
-from .split_batch import BATCH_LIST_ITEMS_MAX, NODE_LIMITS, SplitBatch
+from .size_refusals import WHOLE_REQUEST_REASONS, size_of, with_cause
+from .split_batch import NODE_LIMITS, SplitBatch
 
 MARKERS_PER_REQUEST = 256
 UNREACHABLE_VERSION = 2**62
@@ -47,55 +47,82 @@ NOT_REPEATABLE = (
 CHUNK_MARK = b"c"
 """Follows a generated id in a chunk, so that the id is recognized if the caller takes it from an InDoubt."""
 
+BATCH_LIST_ITEMS_MAX = 48_000
+"""A node accepts 64,000 protobuf fields, and an operation has fewer than 16 outside its lists."""
+
 
 class LongBatch:
     """A batch that may need several requests. `given_id` is the caller's request id, if any.
 
     Send and `check` the `markers`. Then send each of `chunks`, and `record` its outcomes before taking the next.
-    `reported` has the limits of the nodes.
+    `reported` has the limits of the nodes, and `new_batch` takes the arguments of a SplitBatch that differ by chunk.
     """
 
-    def __init__(self, *, whole: SplitBatch, given_id: bytes | None, reported: Limits) -> None:
-        self._whole = whole
+    def __init__(
+        self,
+        *,
+        checked: CheckedOperations,
+        request_id: bytes,
+        given_id: bytes | None,
+        reported: Limits,
+        new_batch: Callable[..., SplitBatch],
+    ) -> None:
+        self._checked = checked
+        self._operations = checked.operations
+        self._request_id = request_id
         self._given_id = given_id
         self._reported = reported
-        self._encoded = whole.encoded()
-        self._spans = list(chunk_spans(self._encoded, NODE_LIMITS))
-        self._stays_whole = len(self._spans) == 1 or self._may_fit()
+        self._new_batch = new_batch
+        self._spans = list(chunk_spans(checked, NODE_LIMITS))
+        self._stays_whole = not checked.refusals and (len(self._spans) == 1 or self._may_fit())
+        self._has_sent = False
         self.results: list[OperationResult] = []
         if len(self._spans) > 1 and self._repeats_one_request():
             raise error_for(Reason.BATCH_TOO_LARGE, NOT_REPEATABLE)
 
     def markers(self, routing: Routing) -> Iterator[SplitBatch]:
         if self._given_id and not self._stays_whole:
-            for markers in markers_for(self._whole.operations, self._spans, routing):
-                yield self._whole.with_operations(markers, self._given_id)
+            for markers in markers_for(self._checked, self._spans, routing):
+                yield self._new_batch(operations=markers, request_id=self._given_id)
 
     def check(self, markers: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
         check_markers(markers.results(outcomes))
 
     def chunks(self) -> Iterator[SplitBatch]:
-        whole, encoded = self._whole, self._encoded
         if self._stays_whole:
-            yield whole
+            yield self._chunk(slice(0, len(self._operations)), self._request_id)
             return
         for number, span in enumerate(self._spans):
-            if len(self.results) < len(encoded):  # `record` fills in all results after a failure
-                yield whole.chunk(span, chunk_id(whole.request_id, number), encoded)
+            if len(self.results) == len(self._operations):  # `record` fills in all results after a failure
+                return
+            if span.start in self._checked.refusals:
+                self.results.append(self._checked.refusals[span.start])
+            else:
+                yield self._chunk(span, chunk_id(self._request_id, number))
+
+    def _chunk(self, span: slice, request_id: bytes) -> SplitBatch:
+        encoded = self._checked.encoded(span)
+        return self._new_batch(operations=self._operations[span], request_id=request_id, encoded=encoded)
 
     def record(self, chunk: SplitBatch, outcomes: Sequence[list[OperationResult] | RingholdError]) -> None:
-        """Records a chunk's results. If the first chunk fails as a whole, nothing is applied, so it raises."""
+        """Records a chunk's results. If the first chunk fails as a whole, nothing is applied, so it raises.
+
+        An operation that is too large for a request is alone in its chunk, and fails no other.
+        """
         try:
             results = chunk.results(outcomes)
         except RingholdError as error:
-            if not self.results:
+            if len(chunk.operations) == 1 and error.reason in WHOLE_REQUEST_REASONS:
+                self.results.append(with_cause(error, chunk.operations[0]))
+                return
+            if not self._has_sent:
                 raise
             results = [error] * len(chunk.operations)
+        self._has_sent = True
         self.results += results
         # Such a write may still be applied, or be repeated by the caller. No later write to its key may overtake it.
         if cause := next((each for each in results if isinstance(each, (InDoubt, *TRANSIENT_ERRORS))), None):
-            unsent = len(self._whole.operations) - len(self.results)
-            self.results += [not_sent(cause)] * unsent
+            self.results += [not_sent(cause)] * (len(self._operations) - len(self.results))
 
     def _may_fit(self) -> bool:
         """Whether to send the batch whole although it exceeds the default limits by which it would be cut."""
@@ -103,15 +130,12 @@ class LongBatch:
             return self._is_within_any(NODE_LIMITS, self._reported)
         if self._reported == Limits():  # `_spans` has the answer
             return False
-        return next(chunk_spans(self._encoded, self._reported)) == slice(0, len(self._encoded))
+        return next(chunk_spans(self._checked, self._reported)) == slice(0, len(self._operations))
 
     def _is_within_any(self, *limits: Limits) -> bool:
         """Whether the batch fits one of the limits. Anchors or too many protobuf fields can still make it too large."""
-        byte_limits = [each.batch_bytes_max for each in limits if len(self._encoded) <= each.batch_operations_max]
-        if not byte_limits:
-            return False
-        request = kv_pb2.BatchRequest(operations=self._encoded, request_id=self._given_id)
-        return request.ByteSize() <= max(byte_limits)
+        byte_limits = [each.batch_bytes_max for each in limits if len(self._operations) <= each.batch_operations_max]
+        return bool(byte_limits) and self._checked.request_bytes(self._request_id) <= max(byte_limits)
 
     def _repeats_one_request(self) -> bool:
         """Whether the caller passed the id or anchor of one chunk's InDoubt, which would reapply the other chunks."""
@@ -119,29 +143,31 @@ class LongBatch:
             return False
         if self._stays_whole:
             return is_drawn(self._given_id) and self._given_id.startswith(CHUNK_MARK, REQUEST_ID_BYTES)
-        writes = [each for each in self._whole.operations if not isinstance(each, Get)]
+        writes = (each for each in self._operations if not isinstance(each, Get))
         return is_drawn(self._given_id) or any(each.anchor and not each.request_id for each in writes)
 
 
-def chunk_spans(encoded: Sequence[kv_pb2.Operation], limits: Limits) -> Iterator[slice]:
+def may_be_cut(checked: CheckedOperations) -> bool:
+    return bool(checked.refusals) or next(chunk_spans(checked, NODE_LIMITS)).stop < len(checked.operations)
+
+
+def chunk_spans(checked: CheckedOperations, limits: Limits) -> Iterator[slice]:
     bytes_max = limits.batch_bytes_max - limits.request_id_bytes_max - FRAMING_BYTES_MAX
     # A node's limit of protobuf fields grows with that of operations.
     items_max = BATCH_LIST_ITEMS_MAX * max(1, limits.batch_operations_max / NODE_LIMITS.batch_operations_max)
     start = chunk_bytes = chunk_items = 0
-    for position, operation in enumerate(encoded):
-        size = operation.ByteSize() + FRAMING_BYTES_MAX
-        items = list_items_in(operation.set) + list_items_in(operation.patch)
+    for position, (size, items) in enumerate(zip(checked.sizes, checked.list_items, strict=True)):
         is_full = (
             position - start == limits.batch_operations_max
-            or chunk_bytes + size > bytes_max
+            or chunk_bytes + size + FRAMING_BYTES_MAX > bytes_max
             or chunk_items + items > items_max
         )
         if is_full and position > start:
             yield slice(start, position)
             start, chunk_bytes, chunk_items = position, 0, 0
-        chunk_bytes += size
+        chunk_bytes += size + FRAMING_BYTES_MAX
         chunk_items += items
-    yield slice(start, len(encoded))
+    yield slice(start, len(checked.operations))
 
 
 def chunk_id(request_id: bytes, number: int) -> bytes:
@@ -157,20 +183,26 @@ def not_sent(cause: RingholdError) -> RingholdError:
     return error_for(cause.reason, message, cause.details)
 
 
-def markers_for(
-    operations: Sequence[Operation], chunks: Sequence[slice], routing: Routing
-) -> Iterator[list[Operation]]:
-    """Yields the batches of markers, which are sent under the caller's id before the chunks."""
-    firsts: dict[int | None, Operation] = {}
+def markers_for(checked: CheckedOperations, chunks: Sequence[slice], routing: Routing) -> Iterator[list[Operation]]:
+    """Yields the batches of markers, which are sent under the caller's id before the chunks.
+
+    A partition's marker has the first of its keys that is valid by default. Without one, it has the shortest, so that a
+    node which refuses that key refuses all writes to the partition.
+    """
+    firsts: dict[int | None, tuple[int, Operation]] = {}
     digest = sha256(b"".join(b"%d," % chunk.stop for chunk in chunks))
-    for position, operation in enumerate(operations):
-        if not isinstance(operation, Get) and not operation.request_id:
-            key = to_bytes("key", operation.key)
-            firsts.setdefault(routing.partition_of(key), operation)
-            digest.update(b"%d %d %b" % (position, len(key), key))
+    key_bytes_max = max(NODE_LIMITS.batch_bytes_max, routing.batch_limits.batch_bytes_max) - FRAMING_BYTES_MAX
+    for position, operation in enumerate(checked.operations):
+        if isinstance(operation, Get) or operation.request_id or size_of(operation.key) > key_bytes_max:
+            continue
+        key = to_bytes("key", operation.key)
+        digest.update(b"%d %d %b" % (position, len(key), key))
+        partition, excess = routing.partition_of(key), max(0, len(key) - NODE_LIMITS.key_bytes_max)
+        if key and (partition not in firsts or excess < firsts[partition][0]):
+            firsts[partition] = excess, operation
     # A list with other keys or cuts gets other markers, so it is rejected before its first chunk.
     version = UNREACHABLE_VERSION + int.from_bytes(digest.digest()[:7], "big")
-    markers = [marker_for(write, version) for write in firsts.values()]
+    markers = [marker_for(write, version) for _, write in firsts.values()]
     for start in range(0, len(markers), MARKERS_PER_REQUEST):
         yield markers[start : start + MARKERS_PER_REQUEST]
 
@@ -184,7 +216,7 @@ def marker_for(write: Operation, version: int) -> Operation:
 def check_markers(results: Sequence[OperationResult]) -> None:
     """Checks the results of markers. Raises RingholdError unless the chunks can be sent safely."""
     for result in results:
-        if not isinstance(result, RingholdError) or isinstance(result, KeyNotFound):
+        if not isinstance(result, RingholdError) or result.reason in (Reason.KEY_NOT_FOUND, Reason.KEY_TOO_LARGE):
             continue
         if result.reason == Reason.REQUEST_ID_REUSED:
             raise error_for(Reason.REQUEST_ID_REUSED, LIMITS_CHANGED)

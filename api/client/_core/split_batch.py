@@ -21,9 +21,6 @@ SPLIT_OPERATIONS_MIN = 20
 NODE_LIMITS = Limits()
 """The default limits. A larger batch is not split, so that its refusal does not depend on the number of leaders."""
 
-BATCH_LIST_ITEMS_MAX = 48_000
-"""A node accepts 64,000 protobuf fields, and an operation has fewer than 16 outside its lists."""
-
 
 class SplitBatch:
     """A batch as one call per leader. Run `calls` concurrently, and combine their outcomes with `results`."""
@@ -46,22 +43,11 @@ class SplitBatch:
         self.calls: list[BatchCall] = []
         if context.routing.partition_count and SPLIT_OPERATIONS_MIN <= self._count <= NODE_LIMITS.batch_operations_max:
             self._split(encoded)
-            self._size_bytes = sum(call.size_bytes for call in self.calls)
-            if self._size_bytes <= NODE_LIMITS.batch_bytes_max:
+            if sum(call.size_bytes for call in self.calls) <= NODE_LIMITS.batch_bytes_max:
                 return
             encoded = self.encoded()
         self._parts = [range(self._count)]
         self.calls = [BatchCall(context, timeout_s, operations, request_id, encoded=encoded)]
-        self._size_bytes = self.calls[0].size_bytes if self._count <= NODE_LIMITS.batch_operations_max else 0
-
-    @property
-    def surely_fits(self) -> bool:
-        """Whether the batch is within the limits of a request, with ample room for anchors."""
-        if self._count > NODE_LIMITS.batch_operations_max or self._size_bytes > NODE_LIMITS.batch_bytes_max // 2:
-            return False
-        if self._size_bytes <= 2 * BATCH_LIST_ITEMS_MAX:  # an item takes at least two bytes
-            return True
-        return sum(call.list_items for call in self.calls) <= BATCH_LIST_ITEMS_MAX
 
     def encoded(self) -> list[kv_pb2.Operation]:
         """The messages of the operations, in their order."""
@@ -69,21 +55,6 @@ class SplitBatch:
         for part, call in zip(self._parts, self.calls, strict=True):
             messages.update(zip(part, call.encoded, strict=True))
         return [messages[position] for position in range(self._count)]
-
-    def chunk(self, span: slice, request_id: bytes, encoded: Sequence[kv_pb2.Operation]) -> "SplitBatch":
-        """A batch of some of the operations, divided among the present leaders."""
-        return self.with_operations(self.operations[span], request_id, encoded[span])
-
-    def with_operations(
-        self, operations: Sequence[Operation], request_id: bytes, encoded: Sequence[kv_pb2.Operation] = ()
-    ) -> "SplitBatch":
-        return SplitBatch(
-            context=self._context,
-            timeout_s=self._timeout_s,
-            operations=operations,
-            request_id=request_id,
-            encoded=encoded,
-        )
 
     def _split(self, encoded: Sequence[kv_pb2.Operation]) -> None:
         """Creates a call for each leader. Operations whose leader is unknown share a call."""

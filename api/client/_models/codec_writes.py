@@ -9,7 +9,7 @@ from typing import Any
 
 from ..._internal.documents.json_values import encode_json, to_json_types
 from .model_objects import Path, converted_by_msgspec, differences
-from .model_writes import ModelWriter, OnLoss
+from .model_writes import ModelWriter, OnLoss, limited_value_depth
 from .models import is_model, mismatch
 from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 
@@ -30,6 +30,7 @@ class CodecWriter(ModelWriter):
     def dump(self, value: Any) -> bytes:
         return encode_json(value, to_json_types)
 
+    @limited_value_depth()
     def encode_over(
         self,
         key: bytes,

@@ -20,7 +20,7 @@ from ..._internal.indexes.sort_orders import order_fields
 from ..._internal.values.paths import Path, names_of
 from ...errors import InvalidRequest
 from ..operations import Filter, OrderBy
-from .model_conditions import LISTS, LOGICAL, has_operators, tests_the_element
+from .model_conditions import LISTS, LOGICAL, has_operators, limited_depth, tests_the_element
 from .model_descriptors import PATHS_CACHED_MAX, FieldDescriptor, descriptor_of_stored
 from .model_filters import text_of
 from .model_indexes import NUMBERS
@@ -56,6 +56,7 @@ def _check_has_order(field: FieldDescriptor | None, path: str) -> None:
         raise ModelMismatch(message, path)
 
 
+@limited_depth()
 def converted_filter(kind: Any, given: Filter) -> Filter:
     """Turns numbers and strings that are compared with a Decimal or a datetime into operands of that type."""
     if not isinstance(given, str):

@@ -4,7 +4,7 @@ import pytest
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import Delete, Get, Increment, RingholdError, Set
+from ringhold import BatchFailed, Delete, Get, Increment, InvalidRequest, RingholdError, Set
 from ringhold.api.client._core.long_batch import LongBatch
 from ringhold.node.raft.support import Support
 
@@ -114,13 +114,17 @@ async def test_a_whole_batch_is_not_repeated_in_chunks(monkeypatch):
         assert await client.increment("n") == 2
 
 
+@pytest.mark.parametrize("key", ["", "{n}" + "k" * 10_000, "k" * 10_000, "k" * 3_200_000], ids=len)
 @virtual_time
-async def test_nothing_is_written_if_a_marker_is_refused():
+async def test_an_invalid_key_fails_only_its_operation_in_a_batch_with_markers(key):
+    """The id is still used up in the partitions of the other writes."""
     async with client_of() as client:
-        with pytest.raises(RingholdError) as refused:
-            await client.batch([Increment("k" * 10_000), *[Increment("n")] * 1_000], request_id=b"id")
-        assert refused.value.reason == "KEY_TOO_LARGE"
-        assert await client.count() == 0
+        operations = [Increment(key), *[Get("n")] * 999, Increment("n")]
+        for _ in range(2):
+            refused, *_, number = await client.batch(operations, request_id=b"id", raise_on_error=False)
+            assert (type(refused), number) == (InvalidRequest, 1)
+        (reused,) = await client.batch(operations[-1:], request_id=b"id", raise_on_error=False)
+        assert reused.reason == "REQUEST_ID_REUSED"
 
 
 @virtual_time
@@ -133,8 +137,14 @@ async def test_an_invalid_key_fails_only_its_operation_in_a_batch_that_stays_who
 
 
 @virtual_time
-async def test_markers_that_exceed_a_request_get_no_markers_of_their_own():
+async def test_a_long_set_many_keeps_the_order_of_its_results_and_of_each_key():
+    """It is sent in another order."""
     async with client_of() as client:
-        with pytest.raises(RingholdError) as refused:
-            await client.batch([Increment(bytes(3_200_000)), Get("n")], request_id=b"id")
-        assert refused.value.reason == "BATCH_TOO_LARGE"
+        pairs = [(str(number * 7 % 500), str(number)) for number in range(1_200)]
+        pairs[3] = ("large", "x" * (2**20 + 1))
+        with pytest.raises(BatchFailed) as failure:
+            await client.set_many(pairs)
+        assert (list(failure.value.errors), list(failure.value.errors_by_key)) == ([3], ["large"])
+        last = {key: (value, version) for (key, value), version in zip(pairs, failure.value.results, strict=True)}
+        del last["large"]
+        assert {each.key.decode(): (each.value.decode(), each.version) async for each in client.scan()} == last

@@ -1,14 +1,18 @@
 """Large batches are divided into one call for each leader. Each call has its own retries."""
 
+import tracemalloc
 from collections.abc import Sequence
+from itertools import groupby
 from typing import Any
 
 import pytest
 from support.client_core import ENDPOINTS, PARTITIONS, batch_results, core_with_topology, error, keys_of, new_core
 
 from ringhold.api.client._core.calls import Finish, ResponseReceived, SendRequest
+from ringhold.api.client._core.checked_operations import CheckedOperations
 from ringhold.api.client._core.long_batch import LongBatch, check_markers
 from ringhold.api.client._core.retry_groups import OperationResult
+from ringhold.api.client._core.set_many import SetMany, sending_order
 from ringhold.api.client._core.split_batch import SPLIT_OPERATIONS_MIN, SplitBatch
 from ringhold.api.client.operations import Delete, Get, Operation, Patch, Set
 from ringhold.api.errors import Reason, RingholdError, Unavailable
@@ -103,9 +107,12 @@ def test_an_object_that_is_no_operation_is_refused() -> None:
         core_with_topology().batch([*sets(KEYS), wrong], None, None)
 
 
-def long_batch(operations: list[Operation], request_id: bytes | None = None) -> LongBatch:
-    whole = core_with_topology().batch(operations, request_id, None)
-    return LongBatch(whole=whole, given_id=request_id, reported=Limits())
+def long_batch(
+    operations: list[Operation], request_id: bytes | None = None, reported: Limits | None = None
+) -> LongBatch:
+    core = core_with_topology()
+    core.routing.batch_limits = reported or Limits()
+    return core.long_batch(CheckedOperations(operations, core.config.message_bytes_max), request_id, None)
 
 
 @pytest.mark.parametrize("reason", ["IN_DOUBT", "NO_QUORUM"])
@@ -138,9 +145,7 @@ def test_a_batch_with_the_anchor_of_one_request_is_refused() -> None:
 
 @pytest.mark.long
 def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> None:
-    whole = new_core().batch([Patch("k", add={f"f{number}": 1 for number in range(64)})] * 1_000, None, None)
-    assert not whole.surely_fits
-    first, second = LongBatch(whole=whole, given_id=None, reported=Limits()).chunks()
+    first, second = long_batch([Patch("k", add={f"f{number}": 1 for number in range(64)})] * 1_000).chunks()
     assert len(first.operations) + len(second.operations) == 1_000
     request = kv_pb2.BatchRequest(operations=first.encoded())
     check_field_count(request.SerializeToString(), request.DESCRIPTOR, Reason.BATCH_TOO_LARGE, Limits())
@@ -151,10 +156,8 @@ def test_chunks_of_wide_patches_have_no_more_fields_than_a_node_accepts() -> Non
     [(Limits(batch_bytes_max=5 * 2**20), [4]), (Limits(batch_bytes_max=4 * 2**20), [2, 2])],
 )
 def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limits, lengths: list[int]) -> None:
-    whole = new_core().batch(sets([b"k"] * 4, bytes(2**20)), None, None)
-    assert [
-        len(each.operations) for each in LongBatch(whole=whole, given_id=None, reported=reported).chunks()
-    ] == lengths
+    batch = long_batch(sets([b"k"] * 4, bytes(2**20)), None, reported)
+    assert [len(each.operations) for each in batch.chunks()] == lengths
 
 
 @pytest.mark.parametrize("anchor", [None, 5])
@@ -191,3 +194,37 @@ def test_the_markers_change_if_other_values_move_the_cuts() -> None:
     batches = [long_batch(sets([b"k"] * 4, bytes(size)), b"id") for size in (900_000, 900_000, 2**20)]
     first, same, other = (next(batch.markers(routing)).encoded() for batch in batches)
     assert first == same != other
+
+
+def test_the_size_of_a_request_is_known_without_building_it() -> None:
+    """It decides whether a batch stays whole, on which all releases must agree."""
+    operations = [Set("k", bytes(size)) for size in (0, *range(118, 124), *range(16_370, 16_378), 2**21)]
+    checked = CheckedOperations(operations, 2**23)
+    request = kv_pb2.BatchRequest(operations=checked.encoded(slice(0, len(operations))), request_id=b"id")
+    assert checked.request_bytes(b"id") == request.ByteSize()
+
+
+@pytest.mark.long
+def test_a_long_set_many_needs_a_few_hundred_bytes_for_each_pair() -> None:
+    """Only the operations of one chunk have messages, whose memory tracemalloc would not see."""
+    tracemalloc.start()
+    try:
+        pairs = ((f"records/{number:08}", f"v{number:09}") for number in range(10_000))
+        call = SetMany(values=pairs, ttl=None, whole_key=str.encode, encode=lambda _, value: value.encode())
+        call.sort(PARTITIONS)
+        chunk = next(long_batch(list(call.operations)).chunks())
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert len(chunk.encoded()) == 1_000
+    assert peak_bytes < 500 * 10_000
+
+
+def test_the_partitions_of_a_long_set_many_take_turns_with_full_commands() -> None:
+    """Each gets its keys in ascending order. A chunk for only one partition would leave the other leaders idle."""
+    keys = [b"%04d" % (number * 7 % 1_000) for number in range(2_000)]
+    order = sending_order(keys, 4)
+    sent = [(partition_of(keys[position], 4), keys[position], position) for position in order]
+    assert sorted(order) == list(range(2_000))
+    assert sorted(sent, key=lambda each: each[0]) == sorted(sent)
+    assert [len(list(run)) for _, run in groupby(sent, lambda each: each[0])][:8] == [96] * 8
