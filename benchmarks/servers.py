@@ -72,6 +72,9 @@ class Server:
         lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
         return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) * 1024
 
+    def reset_peak_resident_bytes(self) -> None:
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")  # see proc(5)
+
     def written_bytes(self) -> int:
         """What the process has passed to `write` and its like since the start. That leaves out `send`."""
         lines = Path(f"/proc/{self.process.pid}/io").read_text().splitlines()
