@@ -140,3 +140,6 @@ CLOCK_PERIODS_LEVEL = 9
 """Every leader can group an aggregate by the hour or the minute."""
 HISTORY_SETTINGS_LEVEL = 9
 """The topology has the time and the size of the change history, leaders log them, and changes have their time."""
+
+BULK_CLAIMS_LEVEL = 9
+"""A unique index is built in two passes: its entries first, and then their claims in bulk."""

@@ -35,7 +35,12 @@ class BuildSchedule:
     def observe_commit(self, commit_s: float, *, round_trips: int) -> None:
         """Note how long a step has waited for its quorum, and how many serial round trips it took in all."""
         self._round_trip_s = min(self._round_trip_s, commit_s)
-        self._waited_s = max(self._waited_s, round_trips * self._round_trip_s)
+        self.observe_round_trips(round_trips)
+
+    def observe_round_trips(self, round_trips: int) -> None:
+        """Note the serial round trips of a step. They count for nothing until a commit has shown how long one takes."""
+        if self._round_trip_s < inf:
+            self._waited_s = max(self._waited_s, round_trips * self._round_trip_s)
 
     def end_round(self, *, steps: int, took_s: float, factor: float) -> float:
         """Returns the pause. At the full rate a build rests as long as it works, and waiting counts as rest."""

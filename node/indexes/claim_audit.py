@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import ClaimsReply, ClaimsRequest, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ..context import NodeContext
 from ..peers.exchange import RequestLost
 from ..router.router import Router
@@ -22,8 +21,9 @@ from ..runtime.slices import Slice
 from ..scrub.progress import unread
 from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
 from ..statemachine.catalog import READY, load_copy
+from ..statemachine.claims import names_only
 from ..statemachine.stored_names import public_name
-from ..storage.checksums import Damaged, decode_message
+from ..storage.checksums import Damaged
 from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, index_range, prefix, split_index_key
 from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.claims import group_of_claim
@@ -73,7 +73,7 @@ class ClaimLookup:
         local_claims = iter(self._context.engine.get_many(local_keys))
         by_group: dict[int, list[HeldEntry]] = {}
         for group, (entry, key) in placed:
-            if group not in prefixes or not names_only(next(local_claims), key):
+            if group not in prefixes or not is_confirmed(next(local_claims), key):
                 by_group.setdefault(group, []).append((entry, key))
         return by_group
 
@@ -90,14 +90,14 @@ class ClaimLookup:
             group = group_of_claim(entry, topology.partitions)
             if not groups.is_leader(group):
                 reply.leader_hints[group] = groups.leader_hint(group)[0] or ""
-            elif not names_only(self._context.engine.get(prefix(Kind.CLAIM, group) + entry), key):
+            elif not is_confirmed(self._context.engine.get(prefix(Kind.CLAIM, group) + entry), key):
                 reply.doubtful.append(position)
         return Reply(claims=reply)
 
 
-def names_only(stored_claim: bytes | None, key: bytes) -> bool:
+def is_confirmed(stored_claim: bytes | None, key: bytes) -> bool:
     try:
-        return stored_claim is not None and decode_message(Claim, stored_claim).keys[:] == [key]
+        return stored_claim is not None and names_only(stored_claim, key)
     except Damaged:
         return False  # the attempt that follows reads it again, and has the replica rebuilt
 

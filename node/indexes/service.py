@@ -31,13 +31,16 @@ from ..statemachine.catalog import (
     definition_of,
     entry_of,
     has_built_no_entry,
+    records_passed,
     rules_of,
 )
 from ..statemachine.stored_names import public_name, stored_name
 from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.submitter import Submitter
+from .build_pace import BuildPace
 from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder
+from .bulk_claims import BulkClaims
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
@@ -90,8 +93,21 @@ class IndexService:
         self._context = context
         self._quotas = quotas
         submitter = Submitter(router=router, claiming_writes=claiming_writes)
+        pace = BuildPace(context=context, replication=replication)
+        self.bulk_claims = BulkClaims(
+            context=context,
+            router=router,
+            replica_set=replication.replica_set,
+            claiming_writes=claiming_writes,
+            pace=pace,
+        )
         self.builder = builder = IndexBuilder(
-            context=context, replication=replication, submitter=submitter, quotas=quotas
+            context=context,
+            replication=replication,
+            submitter=submitter,
+            quotas=quotas,
+            pace=pace,
+            bulk_claims=self.bulk_claims,
         )
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
@@ -386,7 +402,7 @@ def describe(
 
     # The record that has taken the name may be outside of the prefix.
     counted = [part for part in parts if part.state != NAME_TAKEN] if may_read(entry.prefix) else []
-    described.records_done = sum([part.records_done for part in counted])
+    described.records_done = sum(map(records_passed, counted))
     if not is_unfinished:
         is_empty = all(map(has_built_no_entry, counted)) and any(part.records_without_entries for part in counted)
         described.built_empty = is_empty and described.state == pb2.INDEX_STATE_READY

@@ -34,9 +34,10 @@ _EXPIRING = EXPIRING_ROW[0]
 
 
 class StepDraft:
-    """Fills one step. It ends after a slice of work, because replicas apply it at once (P8)."""
+    """Fills one step. It ends after `scale` slices of work, because replicas apply it at once (P8)."""
 
-    def __init__(self, *, stamp: int, index: LocalIndex, room: BuildRoom) -> None:
+    def __init__(self, *, stamp: int, index: LocalIndex, room: BuildRoom, scale: int) -> None:
+        self._scale = scale
         self._index = index
         self._room = room
         self._definition = definition_of(index.entry)
@@ -79,7 +80,7 @@ class StepDraft:
             examined += 1
             work = direct.work + len(row) + other_count * DECODED_ENTRY_WORK
             cost.work += work
-            if self._is_full or cost.work >= SLICE_WORK_MAX:
+            if self._is_full or cost.work >= self._scale * SLICE_WORK_MAX:
                 break
             unreported_work += work
             if unreported_work >= WORK_PER_SLICE:
@@ -109,7 +110,7 @@ class StepDraft:
             self._room.add(key, new)
         self._add_record(key=key, version=version, entries=new)
         self._added_bytes += len(key) + len(new)
-        self._is_full = self._added_bytes >= ADDED_BYTES_MAX or self._room.is_spent
+        self._is_full = self._added_bytes >= self._scale * ADDED_BYTES_MAX or self._room.is_spent
 
     def _add_problem(self, key: bytes, version: int, problem: str) -> None:
         self._add_record(key=key, version=version, problem=problem)

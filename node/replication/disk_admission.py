@@ -162,7 +162,8 @@ def room_for(command: ParsedCommand, room: DiskRoom) -> int:
 def grows_data(command: ParsedCommand) -> bool:
     """Whether a full disk must reject the command, whatever is stored. An index can always be dropped."""
     if command.index_command is not None:
-        return any(record.entries for record in command.index_command.step.records)
+        adds_claims = command.index_command.HasField("free_claims")
+        return adds_claims or any(record.entries for record in command.index_command.step.records)
     claims = () if command.step is None else command.step.prepare.claims
     operations = [each for each in command.operations if not is_refused_delete(each)]
     return needs_space(operations) or any(claim.keys for claim in claims)

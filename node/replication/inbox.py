@@ -13,6 +13,7 @@ from ..runtime.clock import Clock
 from ..runtime.log_limit import LogRateLimit
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.records import parse_commands
+from .client_activity import ClientActivity
 from .events import (
     ReplicaStatusChanged,
 )
@@ -41,6 +42,7 @@ class RaftInbox:
         support: Support,
         replica_set: ReplicaSet,
         heartbeats: Heartbeats,
+        client_activity: ClientActivity,
         log_clocks: LogClocks,
         write_loop: WriteLoop,
     ) -> None:
@@ -50,6 +52,7 @@ class RaftInbox:
         self._replica_set = replica_set
         self._state_machines = replica_set.state_machines
         self._heartbeats = heartbeats
+        self._client_activity = client_activity
         self._log_clocks = log_clocks
         self._write_loop = write_loop
         self._unreadable_limit = LogRateLimit()
@@ -129,6 +132,7 @@ class RaftInbox:
         now = self._clock.now()
         if self._heartbeats.receive(peer_id, heartbeat, now):
             self._write_loop.needs_ticks.set()
+        self._client_activity.receive(heartbeat, now)
         if heartbeat.clock_readings:
             self._log_clocks.adopt(heartbeat.clock_readings, leader=peer_id)
         if heartbeat.digest_differs:

@@ -10,6 +10,7 @@ from ...ring.topology import SYSTEM_GROUP, Topology
 from ..raft.replica import Replica
 from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from ..runtime.clock import Clock
+from .client_activity import ClientActivity
 from .events import QuorumContactChanged
 from .heartbeats import Heartbeats
 from .leader_transfer import LeaderTransfers
@@ -35,6 +36,7 @@ class Liveness:
         rng: random.Random,
         support: Support,
         heartbeats: Heartbeats,
+        client_activity: ClientActivity,
         log_clocks: LogClocks,
         transfers: LeaderTransfers,
         transport: RaftTransport,
@@ -46,6 +48,7 @@ class Liveness:
         self._rng = rng
         self._support = support
         self._heartbeats = heartbeats
+        self._client_activity = client_activity
         self._log_clocks = log_clocks
         self._transfers = transfers
         self._transport = transport
@@ -170,8 +173,10 @@ class Liveness:
             now = self._clock.now()
             self._count_round(now)
             refuses = self._transfers.refuses_leadership
+            has_clients = self._client_activity.has_clients(now)
             for peer in self._transport.due_heartbeats(self._peers, self._needed_peers(now)):
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)
+                heartbeat.has_no_clients = not has_clients
                 self._log_clocks.add_readings(heartbeat, peer, now)
                 self._transport.send_heartbeat(peer, heartbeat)
             await self._clock.sleep(aligned_pause_s(self._clock.now(), HEARTBEAT_INTERVAL_S))

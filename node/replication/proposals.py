@@ -61,7 +61,7 @@ SMALL_COMMAND_BYTES_MAX = 512
 """A smaller command has few and short index entries, so it is not parsed only to learn its cost."""
 
 BUILD_ID_PREFIX = b"build/"
-"""Starts the request ids under which a build claims unique values."""
+"""Starts the request ids under which builds and other background work lock claims."""
 
 
 class ProposalLimits(NamedTuple):

@@ -27,6 +27,7 @@ from ..runtime.slices import Slice
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig, EntryObserver
+from .client_activity import ClientActivity
 from .command_latency import CommandLatency
 from .disk_health import DiskHealth
 from .events import (
@@ -185,6 +186,7 @@ class Replication:
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
         self.pacer = Pacer(self.command_latency, clock.now())
+        self.client_activity = ClientActivity(self.pacer)
         self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
         self.write_loop = write_loop = WriteLoop(
@@ -231,6 +233,7 @@ class Replication:
             support=support,
             replica_set=replica_set,
             heartbeats=heartbeats,
+            client_activity=self.client_activity,
             log_clocks=self.log_clocks,
             write_loop=write_loop,
         )
@@ -242,6 +245,7 @@ class Replication:
             rng=rng,
             support=support,
             heartbeats=heartbeats,
+            client_activity=self.client_activity,
             log_clocks=self.log_clocks,
             transfers=transfers,
             transport=transport,

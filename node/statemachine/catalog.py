@@ -24,6 +24,7 @@ from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     CatalogEntry,
+    FreeClaims,
     GroupCatalog,
     GroupCatalogOutline,
     IndexCommand,
@@ -31,7 +32,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
 )
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
-from ..storage.keyspace import catalog_key, escape
+from ..storage.keyspace import END, catalog_key, escape
 from .contract import UnknownCommand
 from .encoding import is_valid_derived
 from .index_gaps import GapSearch
@@ -50,6 +51,9 @@ REBUILDS_MAX = 8
 
 OUTLINES_CACHED_MAX = 16
 """An outline takes up to a few MiB. A state machine keeps its own outline even after the cache has dropped it."""
+
+FREE_CLAIMS_MAX = 512
+"""The claims in one command, which replicas apply without a pause (P8)."""
 
 UNSETTLED = -1
 
@@ -97,6 +101,13 @@ def entry_of(definition: IndexDefinition, index_id: int) -> CatalogEntry:
 def has_built_no_entry(index: LocalIndex) -> bool:
     """Whether the build is known to have given no record an entry so far."""
     return index.records_done == index.records_without_entries + index.records_filtered_out
+
+
+def records_passed(index: LocalIndex) -> int:
+    """The progress of a build or a drop. Each of two passes counts half, and an entry stands for a record."""
+    if index.state == BUILDING and index.needs_second_pass:
+        return (index.records_done + min(index.entries_done, index.records_done)) // 2
+    return index.records_done
 
 
 def has_failed(index: LocalIndex) -> bool:
@@ -346,4 +357,11 @@ def parse_index_command(encoded: bytes) -> IndexCommand:
     has_effect = command.WhichOneof("kind") or command.begins_survey
     if not has_effect or not all(is_valid_derived(each.entries) for each in command.step.records):
         raise UnknownCommand("invalid command for indexes")
+    if command.HasField("free_claims") and not are_valid_free_claims(command.free_claims):
+        raise UnknownCommand("invalid claims")
     return command
+
+
+def are_valid_free_claims(claims: FreeClaims) -> bool:
+    entries, keys = claims.entries[:], claims.keys[:]
+    return 0 < len(entries) == len(keys) <= FREE_CLAIMS_MAX and all(keys) and all(END in each for each in entries)

@@ -3,6 +3,8 @@
 These commands need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 Its *stamp* must also be the partition's `catalog_stamp`, which changes with each adopted catalog. A step lists records
 with the version that the leader has read and their new entries, and moves the position on to its `next` key.
+
+If the steps of a unique index have added entries without claims, the steps of a second pass follow the last one.
 """
 
 from collections.abc import Iterable, Sequence
@@ -13,6 +15,7 @@ from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     CatalogEntry,
+    ClaimStep,
     GroupState,
     IndexCommand,
     IndexStep,
@@ -145,6 +148,8 @@ class DeclaredIndexes:
         before = copy.outline
         if command.HasField("step"):
             self._step(copy, command.step, staged)
+        elif command.HasField("claim_step"):
+            self._claim_step(copy, command.claim_step)
         elif command.catalog.version >= copy.stored.catalog.version:
             self._adopt(copy, command.catalog, staged)
         payload = copy.stored.SerializeToString()
@@ -200,7 +205,7 @@ class DeclaredIndexes:
                 return self._begin(index.entry, DROPPING)
             return index if index.state == DROPPING else None
         if has_failed(index) and entry.attempt != index.entry.attempt:
-            return self._begin(entry, BUILDING) if index.state == FAILED else self._declare(entry, staged)
+            return self._begin_again(index, entry) if index.state == FAILED else self._declare(entry, staged)
         if index.state == DROPPED:
             return None
         index.entry.attempt = entry.attempt
@@ -221,16 +226,27 @@ class DeclaredIndexes:
     def _begin(self, entry: CatalogEntry, state: "LocalIndex.State") -> LocalIndex:
         return LocalIndex(entry=entry, state=state, position=entry.prefix, records_total=self._state.keys)
 
+    def _begin_again(self, failed: LocalIndex, entry: CatalogEntry) -> LocalIndex:
+        """The entries of the failed build stay, so they need their second pass, whatever steps this build takes."""
+        index = self._begin(entry, BUILDING)
+        index.needs_second_pass = failed.needs_second_pass
+        return index
+
+    def _is_next(self, step: IndexStep | ClaimStep, index: LocalIndex) -> bool:
+        """Whether a step begins at the position of the index. Both passes may begin at the empty one."""
+        is_of_pass = isinstance(step, ClaimStep) == index.is_claiming
+        expected = (self._state.catalog_stamp, index.entry.id, index.position)
+        return is_of_pass and (step.stamp, step.id, step.start) == expected
+
     def _step(self, copy: CatalogCopy, step: IndexStep, staged: StagedBatch) -> None:
         index = copy.unfinished
-        stamp = self._state.catalog_stamp
-        if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
+        if index is None or not self._is_next(step, index):
             return
+        index.needs_second_pass |= step.defers_claims
         if step.has_gap:
             self.array_fields.add_gaps([step.id])
         name = keyspace.escape(stored_name(index.entry).encode())
-        is_full = copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES
-        failures_max = len(index.failures) if is_full else FAILURES_KEPT_MAX
+        failures_max = _failures_max(copy, index)
         self.outline(staged)  # loading it within the loop would end the step earlier than on other replicas
         read_max = staged.bytes_read + STEP_READ_BYTES_MAX
         index.position = step.next
@@ -247,8 +263,27 @@ class DeclaredIndexes:
         index.records_done += step.examined
         index.records_without_entries += step.records_without_entries
         index.records_filtered_out += step.records_filtered_out
+        if step.next:
+            return
+        if index.needs_second_pass:
+            index.is_claiming = True
+        else:
+            _end(index)
+
+    def _claim_step(self, copy: CatalogCopy, step: ClaimStep) -> None:
+        """A duplicate counts even if its record has changed since: a write that keeps a value takes no claim."""
+        index = copy.unfinished
+        if index is None or not self._is_next(step, index):
+            return
+        listed = {each.key for each in index.failures}  # a record with several values may be in several steps
+        duplicates = [each for each in step.duplicates if each.key not in listed]
+        index.records_failed += len(duplicates)
+        index.failures.extend(duplicates[: max(0, _failures_max(copy, index) - len(index.failures))])
+        index.entries_done += step.examined
+        index.position = step.next
         if not step.next:
-            index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
+            index.is_claiming = False
+            _end(index)
 
     def _index_record(self, index: LocalIndex, name: bytes, record: StepRecord, staged: StagedBatch) -> None:
         """Replace the entries of a record in one index. If it has changed since it was read, that write has done so."""
@@ -294,6 +329,14 @@ class DeclaredIndexes:
             staged.changes[self._index_prefix + entry + key] = None
         for entry in gained:
             staged.changes[self._index_prefix + entry + key] = b""
+
+
+def _failures_max(copy: CatalogCopy, index: LocalIndex) -> int:
+    return len(index.failures) if copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES else FAILURES_KEPT_MAX
+
+
+def _end(index: LocalIndex) -> None:
+    index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
 
 
 @lru_cache(maxsize=OUTLINES_CACHED_MAX)

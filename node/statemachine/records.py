@@ -33,7 +33,7 @@ from operator import itemgetter
 import msgspec
 
 from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, LogEntry
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, IndexCommand, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
@@ -266,8 +266,7 @@ class RecordStateMachine:
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
         # A write is none of these four kinds. They can be repeated without harm, so they need no lookup.
         if command.index_command is not None:
-            self.indexes.apply(command.index_command, staged)
-            return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
+            return self._apply_for_indexes(command.index_command, staged)
         if command.backup_command is not None:
             return self._apply_for_backup(command.backup_command, staged)
         if command.is_outcome_sweep:
@@ -656,6 +655,15 @@ class RecordStateMachine:
             progress.effects += encode_effect(FOUND, len(locked)) + locked
         return True
 
+    # Declared indexes
+
+    def _apply_for_indexes(self, command: IndexCommand, staged: StagedBatch) -> bytes:
+        if command.HasField("free_claims"):
+            doubtful = self.claims.take_free(command.free_claims, self.parts.locks, staged)
+            return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=encode_details(doubtful))
+        self.indexes.apply(command, staged)
+        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
+
     # Backups, and the modes of a cluster: writable, frozen or standby
 
     def _apply_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
@@ -746,6 +754,8 @@ class RecordStateMachine:
         for command in commands:
             if command.finds_anchor:
                 keys += note_keys(self.dedupe, command, entry.log_time_ms)
+            elif command.index_command is not None:
+                keys += self.claims.places(command.index_command.free_claims)
         keys += [self.transactions.tombstone_key(each) for each in commands if each.step_kind == "decide"]
         if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
             return keys

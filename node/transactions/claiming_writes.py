@@ -19,11 +19,14 @@ from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.proto.ringhold.storage.v1.records_pb2 import Decision
 from ...ring.topology import Topology
 from ..replication.pending import Applied
+from ..replication.proposals import BUILD_ID_PREFIX
+from ..router.outcomes import applied_outcome
 from ..router.router import ClaimsNeeded
 from ..runtime.clock import Clock
 from ..runtime.shared_slots import SharedSlots
 from ..statemachine.encoding import Verdict
 from ..statemachine.operations import Command
+from ..statemachine.steps import CANDIDATES_MAX
 from .coordinator import STEP_S_MAX, Coordinator
 from .parts import TryAgain, report_in
 from .plans import CommitPlan, ProbedClaim, plan_command
@@ -65,16 +68,26 @@ class ClaimingWrites:
         return await self._run_in_home(plan_claims(needed), needed.proposal.deadline)
 
     async def collect_claims(
-        self, home: int, entries: Iterable[bytes], deadline: float, *, suspects: Sequence[tuple[bytes, bytes]] = ()
+        self,
+        home: int,
+        entries: Iterable[bytes],
+        deadline: float,
+        *,
+        suspects: Sequence[tuple[bytes, bytes]] = (),
+        keys_max: int = CANDIDATES_MAX,
     ) -> dict[bytes, ProbedClaim]:
         """Clean up or repair the claims of these entries, by a command without operations. Raises RingholdError.
 
-        Afterwards each claim names just those of its keys and of the `suspects` whose records have the value.
+        Afterwards each claim names just those of its keys whose records have the value. While these are fewer than
+        `keys_max`, it also gains the `suspects` that have it.
         """
-        command = Command(self._id_for_claims(), owner=b"")
+        command = Command(BUILD_ID_PREFIX + self._rng.randbytes(16), owner=b"")
         wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
-        plan = CommitPlan(home=home, command=command, keys=(), wanted_claims=wanted, suspects=suspects)
-        await self._run_in_home(plan, deadline)
+        plan = CommitPlan(
+            home=home, command=command, keys=(), wanted_claims=wanted, suspects=suspects, claim_keys_max=keys_max
+        )
+        # Unless the attempt commits, its claims are not stored, and its probes may have lost their locks.
+        applied_outcome(await self._run_in_home(plan, deadline), None)
         return plan.probed_claims
 
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:

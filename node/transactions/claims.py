@@ -87,22 +87,10 @@ class AttemptClaims:
         grants = [Grant(entry=entry) for entry in self._plan.wanted_claims if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
-            self._plan.probed_claims[entry] = ProbedClaim(self._stored[entry], holders.get(entry, []))
-            if entry not in holders:
-                claimed[entry] = keys
-                grants.append(Grant(entry=entry, keys=keys))
-                continue
-            # Only suspects can exceed the size of a claim. One holder in it is enough to refuse any other record.
-            found = sorted(holders[entry], key=lambda key: key not in self._stored[entry])[:CANDIDATES_MAX]
-            # A holder in the home may lose the entry within the command, so only the home can tell.
-            home = group_of_key(keys[0], self._partitions) if keys else self._plan.home
-            elsewhere = [key for key in found if group_of_key(key, self._partitions) != home]
-            if elsewhere:
-                claimed[entry] = found
-                grants.append(Grant(entry=entry, holder=elsewhere[0]))
-            else:
-                claimed[entry] = [*keys, *found]
-                grants.append(Grant(entry=entry, keys=claimed[entry]))
+            found = holders.get(entry, [])
+            claimed[entry], grant = self._grant(entry, keys, found) if found else (keys, Grant(entry=entry, keys=keys))
+            grants.append(grant)
+            self._plan.probed_claims[entry] = ProbedClaim(self._stored[entry], found, claimed[entry])
         # `_lock` has prepared the claims as if nobody else had their values. Where that was wrong, committing the part
         # would make the claim forget a holder. So that part only keeps the lock, and another has the right keys.
         corrections: list[PartToPrepare] = []
@@ -115,6 +103,20 @@ class AttemptClaims:
         if corrections:
             branch.parts.extend(each.name for each in await self._parts.prepare(corrections, may_wait=False))
         return grants
+
+    def _grant(self, entry: bytes, keys: Sequence[bytes], holders: Sequence[bytes]) -> tuple[list[bytes], Grant]:
+        """The new keys of a claim and its grant, if `keys` want a value that the `holders` have.
+
+        A claim must not forget a key that may have the value. During a build, any number of records may have it.
+        """
+        found = holders_to_name(self._stored[entry], holders, self._plan.claim_keys_max)
+        # A holder in the home may lose the entry within the command, so only the home can tell.
+        home = group_of_key(keys[0], self._partitions) if keys else self._plan.home
+        elsewhere = [key for key in found if group_of_key(key, self._partitions) != home]
+        if not elsewhere and len(found) <= CANDIDATES_MAX:  # with more, each command could enlarge the claim
+            return [*keys, *found], Grant(entry=entry, keys=[*keys, *found])
+        unprobed = still_named(self._stored[entry], keys)
+        return [*found, *unprobed], Grant(entry=entry, holder=(elsewhere or found)[0])
 
     async def _lock(self, wanted: KeysByEntry) -> None:
         """Prepare the claims as they will be if no other record has their values.
@@ -169,6 +171,22 @@ class AttemptClaims:
         for found in (each for _, report in prepared for each in report.found):
             holders.setdefault(found.entry, []).append(found.key)
         return holders
+
+
+def holders_to_name(stored: Sequence[bytes], holders: Sequence[bytes], keys_max: int) -> list[bytes]:
+    """All holders that a claim names, and then suspects up to `keys_max`. One is enough to refuse any other record.
+
+    >>> holders_to_name([b"void", b"c", b"d"], [b"a", b"b", b"c", b"d"], 3)
+    [b'c', b'd', b'a']
+    """
+    named = [key for key in holders if key in stored]
+    suspects = [key for key in holders if key not in stored]
+    return named + suspects[: max(0, keys_max - len(named))]
+
+
+def still_named(stored: Sequence[bytes], refused: Sequence[bytes]) -> list[bytes]:
+    """The refused keys that a claim keeps. They were not probed, and one may have had the value all along."""
+    return [key for key in refused if key in stored]
 
 
 def preparation_of(group: int, entries: Iterable[bytes], keys: KeysByEntry) -> PartToPrepare:

@@ -44,7 +44,7 @@ from ..statemachine.operations import (
     split_operation,
     split_transaction,
 )
-from ..statemachine.steps import GAINED_MAX, encode_positions
+from ..statemachine.steps import CANDIDATES_MAX, GAINED_MAX, encode_positions
 from ..statemachine.unique_entries import gain_digest
 
 CONDITIONAL_CHECK = CHECK | CONDITIONAL
@@ -71,10 +71,11 @@ class PartitionOperations(msgspec.Struct, frozen=True):
 
 
 class ProbedClaim(NamedTuple):
-    """The keys that a claim named when an attempt locked it, and the keys whose records had its value."""
+    """The keys that a claim named when an attempt locked it, those whose records had its value, and its new keys."""
 
     named: Sequence[bytes]
     holders: Sequence[bytes]
+    claimed: Sequence[bytes]
 
 
 @dataclass(slots=True, kw_only=True)
@@ -117,6 +118,8 @@ class CommitPlan:
     """Records that were locked when an attempt *probed* whether they have an entry. The next one locks them first."""
     suspects: Sequence[tuple[bytes, bytes]] = ()
     """(entry, key) of records that are probed even if the claim of the wanted entry does not name them."""
+    claim_keys_max: int = CANDIDATES_MAX
+    """A claim that names so many holders gains no suspect."""
     probed_claims: dict[bytes, ProbedClaim] = field(default_factory=dict)
     """What the latest attempt has found for each wanted entry."""
 

@@ -23,7 +23,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     LogEntry,
     TransactionStep,
 )
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace, builder
 from ringhold.node.indexes.survey import next_survey_step
 from ringhold.node.statemachine import declared_indexes, operations
 from ringhold.node.statemachine.array_fields import DONE, NOT_BEGUN
@@ -161,16 +161,18 @@ def test_a_row_is_split_only_at_its_entries():
 
 
 def test_only_cheap_steps_are_large():
-    """Claims and the removal of expired records must fit into a command."""
+    """The removal of expired records must fit into a command."""
     group = IndexedGroup()
-    group.run(*[encode_set(b"%d" % each, b'{"a":1,"o":{},"l":%a}' % [*range(20)]) for each in range(300)])
+    group.run(*[encode_set(b"%d" % each, b'{"a":1,"o":{},"l":%a}' % [*range(20)]) for each in range(800)])
 
-    def examined(field, unique=False):
-        index = LocalIndex(entry=entry_of(IndexDefinition.parse("i", b"", [field], unique), 1), state=BUILDING)
-        return finished(builder.next_step(group.rows, GROUP, 1, index)).examined
+    def examined(field, records_max):
+        index = LocalIndex(entry=entry_of(IndexDefinition.parse("i", b"", [field]), 1), state=BUILDING)
+        return finished(builder.next_step(group.rows, GROUP, 1, index, None, records_max)).examined
 
-    assert examined("a") == builder.STEP_RECORDS_MAX
-    assert max(examined("a", unique=True), examined("o"), examined("l")) <= MUTATIONS_PER_COMMAND_MAX
+    for records_max in (build_pace.PACED_STEP_RECORDS_MAX, build_pace.STEP_RECORDS_MAX):
+        assert examined("a", records_max) == records_max
+        assert examined("o", records_max) <= MUTATIONS_PER_COMMAND_MAX
+        assert examined("l", records_max) < records_max / 3
 
 
 def before_first_step(*values: bytes) -> tuple[IndexedGroup, bytes]:

@@ -9,7 +9,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import ChangeRefused, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_BUILDING, INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace
 from ringhold.node.replication.expiry import RecordExpiry
 
 pytestmark = pytest.mark.long
@@ -75,8 +75,8 @@ async def test_a_program_that_polls_by_creating_the_index_again_sees_its_build_f
 
 @virtual_time
 async def test_a_call_does_not_wait_for_a_long_build(monkeypatch):
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
-    monkeypatch.setattr(builder, "PAUSE_S_MIN", builder.PAUSE_S_MAX)
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 1)
+    monkeypatch.setattr(build_pace, "PAUSE_S_MIN", build_pace.PAUSE_S_MAX)
     async with cluster(1) as made:
         await store(node := made.node(0), numbered(60) | {b"bad": {}})
         await built(node, unique=False)

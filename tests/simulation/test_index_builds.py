@@ -20,8 +20,12 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_READY,
     INDEX_STATE_UNKNOWN,
 )
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace, builder
 from ringhold.node.replication.pacer import IDLE_AFTER_S
+from ringhold.node.server.admission.unread_answers import UnreadAnswers
+from ringhold.node.server.methods import INDEXES, KV
+from ringhold.node.server.metrics.call_counters import CallCounters
+from ringhold.node.server.metrics.record_calls import RecordCalls
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, encode_derived
 from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.storage import keyspace
@@ -37,8 +41,8 @@ X, Y = b'{"a": "x"}', b'{"a": "y"}'
 
 @pytest.fixture
 def slow_builds(monkeypatch):
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
-    monkeypatch.setattr(builder, "PAUSE_S_MIN", builder.PAUSE_S_MAX)
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 1)
+    monkeypatch.setattr(build_pace, "PAUSE_S_MIN", build_pace.PAUSE_S_MAX)
 
 
 def soon(node):
@@ -241,8 +245,8 @@ async def test_an_index_is_dropped_in_the_middle_of_its_build():
 @pytest.mark.parametrize(("is_writing", "step_records"), [(False, 8), (True, 2)])
 @virtual_time
 async def test_steps_are_small_only_while_clients_write(monkeypatch, is_writing, step_records):
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 8)
-    monkeypatch.setattr(builder, "SMALL_STEP_RECORDS_MAX", 2)
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 8)
+    monkeypatch.setattr(build_pace, "SMALL_STEP_RECORDS_MAX", 2)
     examined = []
     propose = builder.IndexBuilder._propose
 
@@ -260,6 +264,34 @@ async def test_steps_are_small_only_while_clients_write(monkeypatch, is_writing,
         await create(node)
         await settled(node)
     assert (max(examined), sum(examined)) == (step_records, RECORDS)
+
+
+@pytest.mark.parametrize("called", [0, 1], ids=["the leader", "a follower"])
+@virtual_time
+async def test_a_build_gives_way_to_a_client_of_any_node_within_a_second(monkeypatch, called):
+    """Also to one that only reads. Afterwards its steps are large again."""
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 4)
+    monkeypatch.setattr(build_pace, "PACED_STEP_RECORDS_MAX", 1)
+    monkeypatch.setattr(build_pace, "PAUSE_S_MIN", build_pace.PAUSE_S_MAX)
+    async with cluster() as made:
+        node, counters = made.node(0), CallCounters(UnreadAnswers(0))
+        made.node(called).replication.client_activity.watch(RecordCalls(counters).have_come)
+        sets = [{"set": {"key": b"{%b}%d" % (made.key_of(0), number), "value": X}} for number in range(100)]
+        await node.gateway.batch(kv_pb2.BatchRequest(operations=sets), soon(node))
+        await pass_time(2 * IDLE_AFTER_S)
+        await create(node)
+
+        async def records_in_a_second(method):
+            before = node.indexes.builder.records
+            for _ in range(10):
+                counters.methods[method].latency.observe(0.001)
+                await pass_time(0.1)
+            return node.indexes.builder.records - before
+
+        polls, gets = [f"{INDEXES}/ListDefinitions"], [f"{KV}/Get"]
+        passed = [await records_in_a_second(method) for method in polls + 2 * gets + 3 * polls]
+        assert min(passed[0], passed[5]) >= 12
+        assert 1 <= passed[2] <= 4
 
 
 @virtual_time

@@ -22,7 +22,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.bulk import delete_matches, key_pages
-from ringhold.node.indexes import builder, coordinator, permissions
+from ringhold.node.indexes import build_pace, coordinator, permissions
 from ringhold.node.indexes.successors import successor_entry, switch_to
 from ringhold.node.query.execution.key_walk import KeyWalk, WalkPosition
 from ringhold.node.query.execution.pipeline_types import QuerySelection
@@ -265,7 +265,7 @@ async def test_a_unique_index_is_enforced_throughout(monkeypatch):
     async with cluster(1) as made:
         await store(node := made.node(0), numbered(RECORDS))
         old = await built(node)
-        monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
+        monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 1)
         rebuilding = asyncio.ensure_future(rebuilt(node))
         while not rebuilding.done():
             with pytest.raises(DuplicateValue) as caught:

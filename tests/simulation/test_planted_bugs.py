@@ -11,6 +11,7 @@ from simulation.bugs.bug_tests import (
     RAFT_SCENARIOS,
     assert_found,
 )
+from simulation.bugs.build_bugs import BUILD_BUGS
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
 from simulation.world import seams
@@ -47,4 +48,5 @@ def test_every_planted_bug_has_a_test() -> None:
         *TRANSACTION_SCRIPTS,
         *RAFT_SCENARIOS,
         *COPY_VIOLATIONS,
+        *(bug.__name__ for bug in BUILD_BUGS),
     }

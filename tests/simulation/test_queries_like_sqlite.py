@@ -20,7 +20,7 @@ from ringhold.api._internal.indexes.selections import require_select, selects_wh
 from ringhold.api.client._core.wire import query_request, with_fields
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace
 
 pytestmark = pytest.mark.long
 
@@ -181,7 +181,7 @@ async def test_queries_agree_with_sqlite(seed, monkeypatch):
 @virtual_time
 async def test_a_declared_index_answers_only_when_it_is_ready(monkeypatch):
     """Then it knows the types of its fields."""
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 1)
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 1)
     async with cluster() as made:
         node, fields = made.node(0), ["age", "born:date"]
         for number in range(60):

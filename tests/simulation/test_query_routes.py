@@ -9,7 +9,7 @@ from random import Random
 import pytest
 from simulation.test_claim_audit import store_without_claims
 from simulation.test_index_builds import group_of, settled, soon
-from simulation.test_unique_builds import built, create, numbered, store
+from simulation.test_unique_builds import built, create, hold_second_pass, numbered, store
 from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
@@ -21,7 +21,7 @@ from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.indexes import builder, service
+from ringhold.node.indexes import service
 from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
 from ringhold.node.query.execution.scatter_gather import ScatterGather
@@ -235,21 +235,14 @@ async def test_a_lookup_fails_while_another_partition_builds_the_index(monkeypat
     """The partition of the claim is ready, and has no claim of the value yet."""
     async with cluster() as made:
         await store(node := made.node(0), {(key := key_outside(claim_group("x"))): "x"})
-        may_claim, claim_entries = asyncio.Event(), builder.claim_entries
-
-        async def claim_later(step, *arguments):
-            if step.records and not may_claim.is_set():
-                raise RingholdError("OVERLOADED", "not yet")
-            await claim_entries(step, *arguments)
-
-        monkeypatch.setattr(builder, "claim_entries", claim_later)
+        held = hold_second_pass(monkeypatch, group_of(key))
         await create(node)
         await pass_time(3)
         assert not node.groups.state_machine(claim_group("x")).state.has_unfinished_index
         for _ in range(2):  # the first lookup has taught the gateway the definition
             with pytest.raises(RingholdError, match="is BUILDING"):
                 await look_up(node, "x")
-        may_claim.set()
+        held.clear()
         await settled(node)
         assert await look_up(node, "x") == ("CLAIM", [key])
 
@@ -261,12 +254,7 @@ async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_differen
         early = group_of(key := key_outside(claim_group("x")))
         late = group_of(twin := key_outside(claim_group("x"), early))
         await store(node := made.node(0), {twin: "twin", b"{%b}2" % twin: "twin"})
-        held, claim_entries, gather = {late}, builder.claim_entries, ScatterGather.gather
-
-        async def claim_unless_held(step, group, *others):
-            if step.records and group in held:
-                raise RingholdError("OVERLOADED", "not yet")
-            await claim_entries(step, group, *others)
+        held, gather = hold_second_pass(monkeypatch, late), ScatterGather.gather
 
         async def gather_across_builds(scatter_gather, groups, spec, request, _deadline):
             monkeypatch.setattr(ScatterGather, "gather", gather)
@@ -279,7 +267,6 @@ async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_differen
             await pass_time(3)
             return await gather(scatter_gather, [each for each in groups if each != early], spec, request, soon(node))
 
-        monkeypatch.setattr(builder, "claim_entries", claim_unless_held)
         await create(node)
         await pass_time(3)
         with pytest.raises(RingholdError, match="is BUILDING"):

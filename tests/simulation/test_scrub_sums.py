@@ -11,7 +11,7 @@ from support.virtual_time import end_tasks, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import DropIndexRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace
 from ringhold.node.scrub import group_checks
 from ringhold.node.scrub.sweep import Sweep
 
@@ -27,7 +27,7 @@ async def test_builds_drops_and_claims_cause_no_search(monkeypatch):
         searches.append(sweep.kinds)
 
     monkeypatch.setattr(Sweep, "_begin_search", note_search)
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 2)
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 2)
     monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 2)
     async with cluster(1) as made:
         await store(node := made.node(0), {b"{p}%d" % number: number for number in range(20)})

@@ -4,6 +4,7 @@ import json
 
 import pytest
 from simulation.test_index_builds import damage_on, found, group_of, listed, settled, soon
+from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -11,14 +12,21 @@ from ringhold.api.errors import DuplicateValue, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import builder, claim_collector
+from ringhold.node.indexes import build_pace, builder, bulk_claims, claim_collector, free_claims
+from ringhold.node.indexes.bulk_claims import BulkClaims
 from ringhold.node.indexes.service import describe
 from ringhold.node.replication.pending import keys_locked
+from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.node.statemachine.catalog import decode_copy
 from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
+from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix
+from ringhold.node.transactions.claims import group_of_claim
 from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 pytestmark = pytest.mark.long
+
+at_both_levels = pytest.mark.parametrize("level", [FEATURE_LEVEL, FEATURE_LEVEL_MIN], ids=["two passes", "one pass"])
 
 
 async def store(node, values, **others):
@@ -49,19 +57,31 @@ async def holder_of(node, text):
     return caught.value.other_key
 
 
+def hold_second_pass(monkeypatch, *groups):
+    """The groups in the returned set wait before their second pass."""
+    held, read_page = set(groups), BulkClaims._read_page
+    monkeypatch.setattr(BulkClaims, "_read_page", lambda self, it: None if it in held else read_page(self, it))
+    return held
+
+
 def claims_on(node):
     return sum(node.groups.state_machine(group).state.claims for group in node.groups.group_ids)
+
+
+def unfinished_groups(node):
+    return [group for group in node.groups.group_ids if node.groups.state_machine(group).state.has_unfinished_index]
 
 
 def numbered(count):
     return {b"k%d" % number: f"v{number}" for number in range(count)}
 
 
+@at_both_levels
 @virtual_time
-async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch):
+async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch, level):
     """Afterwards no other record can take one."""
-    monkeypatch.setattr(builder, "STEP_RECORDS_MAX", 2)
-    async with cluster() as made:
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 2)
+    async with cluster(level=level) as made:
         await store(node := made.node(0), values := numbered(30))
         await create(node)
         await eventually(lambda: made.node(1).indexes.builder.records)
@@ -71,10 +91,11 @@ async def test_a_build_claims_every_value_although_a_leader_is_lost(monkeypatch)
         assert await damage_on(node) == []
 
 
+@at_both_levels
 @virtual_time
-async def test_a_build_lists_duplicates_and_succeeds_after_their_correction():
-    """Of the records with one value, however many they are, exactly one has it."""
-    async with cluster(1) as made:
+async def test_a_build_lists_duplicates_and_succeeds_after_their_correction(level):
+    """Of the records with one value, however many they are, all but one are listed, also by a second build."""
+    async with cluster(1, level=level) as made:
         keys = [b"far", b"away", *(b"{near}%d" % number for number in range(CANDIDATES_MAX + 1))]
         await store(node := made.node(0), dict.fromkeys(keys, "x"))
         index = await built(node)
@@ -84,16 +105,18 @@ async def test_a_build_lists_duplicates_and_succeeds_after_their_correction():
             (key, holder) for key in sorted(keys) if key != holder
         ]
         assert await damage_on(node) == []
+        assert (await built(node)).failures == index.failures
         kept, *others = (key for key in keys if key != holder)
         await store(node, {holder: None} | {key: key.decode() for key in others})
         assert (await built(node)).state == INDEX_STATE_READY
         assert (await holder_of(node, "x"), await found(node, b"x")) == (kept, 1)
 
 
+@at_both_levels
 @virtual_time
-async def test_records_beyond_the_claims_of_one_command_are_indexed():
+async def test_records_beyond_the_claims_of_one_command_are_indexed(level):
     """They are neither skipped nor reported."""
-    async with cluster(1) as made:
+    async with cluster(1, level=level) as made:
         count = GRANTS_MAX // 128 + 1
         await store(node := made.node(0), {b"{p}%d" % n: [f"{n}/{each}" for each in range(128)] for n in range(count)})
         assert (await built(node)).state == INDEX_STATE_READY
@@ -128,11 +151,12 @@ async def test_a_restore_reports_a_duplicate_as_a_failure_of_its_record():
         assert await holder_of(node, "y") == b"{p}2"
 
 
+@at_both_levels
 @virtual_time
-async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
+async def test_a_locked_record_holds_up_only_the_build_of_its_partition(level):
     """That one ends when the lock does."""
-    async with cluster(1) as made:
-        await store(node := made.node(0), values := numbered(40))
+    async with cluster(1, level=level) as made:
+        await store(node := made.node(0), numbered(40) | {b"{k0}twin": "v0"})
         group, propose = group_of(b"k0"), node.gateway.router.propose
         locked = True
 
@@ -144,10 +168,10 @@ async def test_a_locked_record_holds_up_only_the_build_of_its_partition():
 
         node.gateway.router.propose = wait_for_lock
         await create(node)
-        await pass_time(builder.CLAIMING_S_MAX + 2)
-        assert (await listed(node))[0].records_done == sum(group_of(key) != group for key in values)
+        await pass_time(3 * build_pace.CLAIMING_S_MAX)
+        assert unfinished_groups(node) == [group]
         locked = False
-        assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
+        assert [each.records_failed for each in await settled(node)] == [1]
 
 
 @pytest.mark.exhaustive
@@ -162,10 +186,112 @@ async def test_a_build_ends_if_only_small_steps_get_their_claims_in_time(monkeyp
         await claim_entries(step, group, submitter, rng, timeout_s)
 
     monkeypatch.setattr(builder, "claim_entries", claim_slowly)
-    async with cluster(1) as made:
+    async with cluster(1, level=FEATURE_LEVEL_MIN) as made:
         await store(node := made.node(0), numbered(20))
         await create(node)
         assert [each.state for each in await settled(node)] == [INDEX_STATE_READY]
+
+
+@virtual_time
+async def test_all_duplicates_are_counted_although_transactions_take_only_a_few(monkeypatch):
+    """A record with two duplicate values counts once."""
+    monkeypatch.setattr(build_pace, "SMALL_STEP_RECORDS_MAX", 3)
+    async with cluster(1) as made:
+        values = {b"k%d" % number: f"v{number % 10}" for number in range(80)}
+        await store(node := made.node(0), values)
+        assert (await built(node)).records_failed == 70
+        await store(node, dict.fromkeys(values) | {b"{p}1": ["a", "z"], b"{p}2": ["a", *"bcdefg", "z"]})
+        monkeypatch.setattr(bulk_claims, "PAGE_ENTRIES_MAX", 2)
+        assert (await built(node)).records_failed == 1
+
+
+@virtual_time
+async def test_the_progress_counts_both_passes(monkeypatch):
+    async with cluster(1) as made:
+        await store(node := made.node(0), values := {b"{p}%d" % number: str(number) for number in range(20)})
+        held = hold_second_pass(monkeypatch, group_of(b"p"))
+        await create(node)
+        await pass_time(1)
+        assert [(each.records_done, each.records_total) for each in await listed(node)] == [(10, len(values))]
+        held.clear()
+        assert [(each.records_done, each.records_total) for each in await settled(node)] == [(20, len(values))]
+
+
+@virtual_time
+async def test_rounds_and_commands_are_bounded_in_bytes(monkeypatch):
+    for name, size in [("ROUND_BYTES_MAX", 2_000), ("PAGE_BYTES_MAX", 1_000), ("COMMAND_BYTES_MAX", 300)]:
+        monkeypatch.setattr(bulk_claims, name, size)
+    rounds, commands = [], []
+    take_all, take = BulkClaims._take_free_claims, free_claims.FreeClaimRequests.take
+
+    def take_round(self, pages):
+        rounds.append(sum(len(page.held) for page in pages))
+        return take_all(self, pages)
+
+    def take_command(self, group, held, deadline):
+        commands.append(len(held))
+        return take(self, group, held, deadline)
+
+    monkeypatch.setattr(BulkClaims, "_take_free_claims", take_round)
+    monkeypatch.setattr(free_claims.FreeClaimRequests, "take", take_command)
+    async with cluster(1) as made:
+        await store(node := made.node(0), {b"k%d" % number: f"{number:0200}" for number in range(80)})
+        assert ((await built(node)).state, claims_on(node)) == (INDEX_STATE_READY, 80)
+        assert max(rounds) < 15  # a page of five may follow nine entries
+        assert max(commands) == 2
+
+
+@pytest.mark.parametrize("ending", ["space", "drop"])
+@virtual_time
+async def test_the_second_pass_waits_for_a_full_disk(monkeypatch, ending):
+    """The index can be dropped meanwhile."""
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(20))
+        held = hold_second_pass(monkeypatch, *node.groups.group_ids)
+        await create(node)
+        await pass_time(1)
+        node.replication.set_disk_full(True)
+        held.clear()
+        await pass_time(5)
+        assert ((await listed(node))[0].state, claims_on(node)) == (indexes_pb2.INDEX_STATE_BUILDING, 0)
+        if ending == "drop":
+            await node.indexes.drop(indexes_pb2.DropIndexRequest(name="i"), soon(node))
+            assert await settled(node) == []
+        else:
+            node.replication.set_disk_full(False)
+            assert ((await settled(node))[0].state, claims_on(node)) == (INDEX_STATE_READY, 20)
+
+
+@pytest.mark.parametrize("kind", [Kind.INDEX, Kind.CLAIM], ids=["entry", "claim"])
+@virtual_time
+async def test_the_second_pass_has_a_damaged_replica_rebuilt(monkeypatch, kind):
+    """It takes neither an entry nor a claim that it can't read for settled."""
+    async with cluster() as made:
+        await store(node := made.node(0), {b"one": "x", b"twin": "x"})
+        held = hold_second_pass(monkeypatch, group := group_of(b"twin"))
+        await create(node)
+        await pass_time(2)
+        (stored_key, _), *_ = made.machines[0].engine.scan(*kind_range(Kind.INDEX, group), limit=1)
+        entry = stored_key[PREFIX_BYTES : -len(b"twin")]
+        group = group if kind == Kind.INDEX else group_of_claim(entry, PARTITIONS)
+        machine = next(each for each in made.machines if each.node.groups.is_leader(group))
+        damaged_key = prefix(kind, group) + entry
+        machine.is_damaged = True
+        machine.engine.corrupt(damaged_key, b"damaged")
+        held.clear()
+        assert [each.key for each in (await settled(node))[0].failures] == [b"twin"]
+        await eventually(lambda: machine.engine.get(damaged_key) != b"damaged")
+
+
+@pytest.mark.parametrize("kind", [backups_pb2.ClusterMode.KIND_FROZEN, backups_pb2.ClusterMode.KIND_STANDBY])
+@pytest.mark.parametrize(("twins", "state"), [({}, INDEX_STATE_READY), ({b"twin": "v0"}, INDEX_STATE_FAILED)])
+@virtual_time
+async def test_a_cluster_that_takes_no_writes_builds_unique_indexes(kind, twins, state):
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(20) | twins)
+        mode = backups_pb2.ClusterMode(kind=kind, step=1, request_id=bytes(REQUEST_BYTES))
+        await node.backups.modes.change(mode, node.topology_store.topology, soon(node))
+        assert ((await built(node)).state, claims_on(node)) == (state, 20)
 
 
 @virtual_time

@@ -31,7 +31,7 @@ from ..results import (
 )
 from .sender import Sender
 
-PAUSES_S = (0.05, 0.1, 0.1, 0.2, 0.2, 0.5)
+PAUSES_S = (0.05, 0.1, 0.1, *[0.2] * 14, *[0.5] * 10)
 PAUSE_S_MAX = 1.0
 """The pauses of a call that waits for an index. They grow, because each list of the indexes asks all partitions."""
 

@@ -15,7 +15,7 @@ from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...reading.assumed_indexes import serving_in
 from ...router.records import is_stale
-from ...statemachine.catalog import DROPPING, FAILED, definition_of
+from ...statemachine.catalog import DROPPING, FAILED, definition_of, records_passed
 from ...statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
 from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import NOTHING, entry_range
@@ -171,6 +171,6 @@ def not_ready(index: LocalIndex, user: Permissions | None) -> RingholdError:
     message = f"index {format_key(index.entry.name.encode())} is {state}"
     details = {"index": index.entry.name, "state": state}
     if user is None or user.allows(Right.READ):
-        details["percent"] = str(min(100, 100 * index.records_done // max(1, index.records_total)))
+        details["percent"] = str(min(100, 100 * records_passed(index) // max(1, index.records_total)))
         message += "" if state == "FAILED" else f" (about {details['percent']}% done)"
     return error_for(Reason.INDEX_NOT_READY, f"{message}; see `ringhold index list`", details)

@@ -23,6 +23,7 @@ from ringhold.node.storage.keyspace import Bounds, Kind
 from ..world import seams
 from ..world.patches import patched
 from .backup_bugs import BACKUP_BUGS
+from .build_bugs import BUILD_BUGS
 from .copy_bugs import COPY_BUGS
 from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
@@ -235,6 +236,7 @@ BUGS: dict[str, PlantedBug] = {
         *REBALANCE_BUGS,
         *RESOLVE_BUGS,
         *INDEX_BUGS,
+        *BUILD_BUGS,
         *BACKUP_BUGS,
         *JOURNAL_BUGS,
         *STANDBY_BUGS,

@@ -3,11 +3,13 @@
 from typing import NamedTuple
 
 from ..workloads.backup_scripts import backup_outlasts_a_restore, draw_for_backups
+from ..workloads.build_scripts import draw_for_races
 from ..workloads.index_scripts import draw_for_indexes, index_is_built_twice
 from ..workloads.mixed_run import MixedRun, MixedScript
 from ..workloads.standby_scripts import draw_for_standby, rivals_share_a_standby
 from ..workloads.swarm import Draw, Drawing
 from .backup_bugs import BACKUP_BUGS
+from .build_bugs import BUILD_BUGS
 from .copy_bugs import COPY_BUGS, writers_resumed_late
 from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
@@ -60,6 +62,8 @@ def search_for(bug: PlantedBug) -> Search:
         return Search(draw_for_copies)
     if bug in INDEX_BUGS:
         return Search(draw_for_indexes, index_is_built_twice)
+    if bug in BUILD_BUGS:
+        return Search(draw_for_races, BUILD_BUGS[bug][0])
     if bug in BACKUP_BUGS:
         return Search(draw_for_backups, backup_outlasts_a_restore)
     if bug in JOURNAL_BUGS:

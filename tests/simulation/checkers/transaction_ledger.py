@@ -1,7 +1,7 @@
 """Follows the users, the unique indexes and the locks of each partition through its log (P16).
 
-No two records may share a unique value, and each entry must have its claim. No prepared part, decision or void claim
-may remain at the end of a run.
+No two records may share a unique value, and each entry must have its claim, except in a partition whose build has not
+ended its second pass. No prepared part, decision or void claim may remain at the end of a run.
 """
 
 import asyncio
@@ -39,12 +39,12 @@ class TransactionLedger:
 
     report: Callable[[str], None]
 
-    def __init__(self) -> None:
+    def __init__(self, users: Sequence[bytes] = USERS) -> None:
         self.prepared_at: dict[int, dict[bytes, float]] = {group: {} for group in GROUPS}
         self.longest_lock_s = 0.0
         self.indexes: dict[int, dict[str, LocalIndex]] = {group: {} for group in GROUPS}
-        self.entries: dict[bytes, list[Entry]] = {key: [] for key in USERS}
-        self._fields: dict[bytes, dict[str, str]] = {key: {} for key in USERS}
+        self.entries: dict[bytes, list[Entry]] = {key: [] for key in users}
+        self._fields: dict[bytes, dict[str, str]] = {key: {} for key in users}
         self._held_until: dict[tuple[bytes, str], dict[str, float]] = defaultdict(dict)
         self._claims: dict[bytes, Sequence[bytes]] = {}
         """The keys that each claim names, by the key of its row."""
@@ -53,7 +53,7 @@ class TransactionLedger:
         self._write_locked: set[bytes] = set()
         self._positions = dict.fromkeys(GROUPS, (0, 0))
         self._revisions = dict.fromkeys(GROUPS, 0)
-        self._users = {group: [key for key in USERS if group_of(key) == group] for group in GROUPS}
+        self._users = {group: [key for key in users if group_of(key) == group] for group in GROUPS}
 
     def values_since(self, key: bytes, field: str, moment: float) -> set[str]:
         """The values that a field of a user has had from a moment until now."""
@@ -92,6 +92,7 @@ class TransactionLedger:
             self.indexes[group] = {
                 stored_name(each.entry): each for each in indexes if each.entry.is_unique and each.state in MAINTAINED
             }
+            self._unchecked |= dict.fromkeys(self._users[group])
         for key in self._users[group]:
             (self._write_locked.add if locks.writers([key]) else self._write_locked.discard)(key)
             if row_key(group, key) in changes:
@@ -119,24 +120,37 @@ class TransactionLedger:
         """A record has an entry only if the claim names its key. Until all parts are finished, it may lag behind."""
         start = prefix(Kind.CLAIM, group)
         for place in [each for each in changes if each.startswith(start)]:
-            self._unchecked |= dict.fromkeys(key for key in self._claims.get(place, ()) if key in self.entries)
+            before = self._claims.get(place, ())
             self._claims[place] = list(decode_message(Claim, stored).keys) if (stored := changes[place]) else ()
+            self._unchecked |= dict.fromkeys(key for key in (*before, *self._claims[place]) if key in self.entries)
         if any(self.prepared_at.values()):
             return
         for key in self._unchecked:
             for name, value in (each for each in self.entries[key] if each[0] in self.indexes[group_of(key)]):
                 entry = escape(name.encode()) + escape(value)
-                if key not in self._claims.get(prefix(Kind.CLAIM, group_of_claim(entry, PARTITIONS)) + entry, ()):
-                    self.report(f"{key!r} has the {name} {value!r} without its claim")
+                place = prefix(Kind.CLAIM, group_of_claim(entry, PARTITIONS)) + entry
+                self._check_claim(key, (name, value), self._claims.get(place, ()))
         self._unchecked.clear()
+
+    def _check_claim(self, key: bytes, entry: Entry, named: Sequence[bytes]) -> None:
+        if key not in named and self._is_claimed(entry[0], key):
+            self.report(f"{key!r} has the {entry[0]} {entry[1]!r} without its claim")
+
+    def _is_claimed(self, name: str, key: bytes) -> bool:
+        """Whether all entries of an index in the partition of a key must have their claims."""
+        index = self.indexes[group_of(key)].get(name)
+        return index is not None and (index.state == READY or not index.needs_second_pass)
 
     def _check_unique(self) -> None:
         """A locked record may be about to lose its entry, in a transaction that is committed already."""
         holders: dict[tuple[int, bytes], bytes] = {}
-        for key in (each for each in USERS if each not in self._write_locked):
+        for key in (each for each in self.entries if each not in self._write_locked):
             indexes = self.indexes[group_of(key)]
             for name, value in self.entries[key]:
-                if name in indexes and (other := holders.setdefault((indexes[name].entry.id, value), key)) != key:
+                if (
+                    self._is_claimed(name, key)
+                    and (other := holders.setdefault((indexes[name].entry.id, value), key)) != key
+                ):
                     self.report(f"{other!r} and {key!r} both have the {name} {value!r}")
 
 

@@ -33,6 +33,7 @@ from ringhold.ring import topology as topology_rules
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState, group_of_partition, partition_of_group
 
 from ..checkers.backup_ledger import BackupLedger
+from ..checkers.badge_ledger import BadgeLedger
 from ..checkers.checker import revision_of
 from ..checkers.dependency_cycles import anomalies
 from ..checkers.index_checker import IndexQuery, Selection, check_replica
@@ -62,6 +63,7 @@ from .backup_workload import (
     Restorer,
     check_chain,
 )
+from .badge_workload import BadgeOffice, BadgeWriter
 from .booking_workload import Concierge, Guest, Rooms
 from .document_workload import (
     IDLE_DEFINITIONS,
@@ -104,12 +106,13 @@ class Ledgers:
         self.documents = Ledger()
         self.backups = BackupLedger()
         self.transactions = TransactionLedger()
+        self.badges = BadgeLedger()
         self.attempts = AttemptsAtWork(self.transactions)
         self.change_sizes = ChangeSizes()
 
     def attach(self, simulator: Simulator) -> None:
         self.documents.attach(simulator)
-        self.backups.report = self.transactions.report = simulator.wiring.violated
+        self.backups.report = self.transactions.report = self.badges.report = simulator.wiring.violated
         self.attempts.now = asyncio.get_running_loop().time
 
     @contextmanager
@@ -122,6 +125,8 @@ class Ledgers:
                 stack.enter_context(patched(seams.HISTORY_RECORD, self.change_sizes.noting))
             if draw.has("backups", "continuous_backup"):
                 stack.enter_context(self.backups.following())
+            if draw.has("unique_builds"):
+                stack.enter_context(self.badges.following())
             if draw.has("transactions", "unique_indexes", "lists", "bank", "bookings"):
                 stack.enter_context(self.transactions.following())
                 stack.enter_context(self.attempts.following())
@@ -786,6 +791,28 @@ class Squads(Activity):
         return self._clubs.violations()
 
 
+class UniqueBuilds(Activity):
+    """A unique index is built, rebuilt and dropped again and again, while writers compete for its values."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator, ledger = cluster.simulator, cluster.ledgers.badges
+        self.writers = cluster.adopt(*(BadgeWriter(f"writer{number}", simulator, ledger) for number in range(3)))
+        self.office = BadgeOffice("office", simulator)
+        self.clients = [*self.writers, self.office]
+
+    async def start(self) -> None:
+        await self.writers[0].fill()
+
+    async def settle(self) -> None:
+        await self._cluster.wait_until_none_left("has_unfinished_index")
+
+    async def finish(self) -> None:
+        await self.settle()
+
+
 class Jobs(Activity):
     """Workers take each job of a queue once, in its order, and get none only if none waits (queue_workload.py)."""
 
@@ -918,6 +945,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "bank": Bank,
     "bookings": Bookings,
     "squads": Squads,
+    "unique_builds": UniqueBuilds,
     "queue": Jobs,
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left

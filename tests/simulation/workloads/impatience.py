@@ -32,6 +32,7 @@ STEP_DELAY_CHANCE, STEP_DELAY_S_MAX = 0.1, 0.15
 STALL_CHANCE, STALL_S = 0.01, (1.0, 3.0)
 """Steps of transactions are sent this late, so that others meet their locks. After a stall, others end the parts."""
 
+BUILD_KINDS = ("step", "free_claims", "claim_step")
 BUILD_DELAY_CHANCE, BUILD_DELAY_S_MAX = 0.5, 0.25
 """A step of a build is proposed this late, so that faults and writes land inside the build."""
 
@@ -106,7 +107,9 @@ class LateSteps:
     def _delay_builds(self, original: Any) -> Any:
         def propose(proposals: Any, group: int, command: bytes, *arguments: Any, **named: Any) -> Any:
             send = partial(original, proposals, group, command, *arguments, **named)
-            is_step = command.startswith(INDEX_COMMAND) and parse_index_command(command).HasField("step")
+            is_step = (
+                command.startswith(INDEX_COMMAND) and parse_index_command(command).WhichOneof("kind") in BUILD_KINDS
+            )
             if not is_step or self._rng.random() > BUILD_DELAY_CHANCE:
                 return send()
 

@@ -44,6 +44,7 @@ READ_IN_BACKGROUND = (
     "bank",
     "bookings",
     "squads",
+    "unique_builds",
     "queue",
     "backups",
     "foreign_restores",
@@ -52,10 +53,10 @@ READ_IN_BACKGROUND = (
 """With these, nodes read rows without a client. No rows are deleted then, because only a scrub would notice."""
 
 DAMAGE_WEIGHTS = {
-    Kind.CATALOG: (6, ("plain_indexes", "unique_indexes")),
+    Kind.CATALOG: (6, ("plain_indexes", "unique_indexes", "unique_builds")),
     Kind.PREPARED: (10, ("transactions", "unique_indexes", "lists", "bank")),
     Kind.DECISION: (6, ("transactions", "unique_indexes", "lists", "bank")),
-    Kind.CLAIM: (6, ("unique_indexes",)),
+    Kind.CLAIM: (6, ("unique_indexes", "unique_builds")),
     Kind.PRESERVED: (6, ("backups", "continuous_backup")),
 }
 """Further kinds of rows that the nemesis damages, with their weights and the features that write them."""

@@ -20,6 +20,7 @@ from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway
 from ringhold.node.gateway import leader_service as service
 from ringhold.node.gateway.bulk import key_pages
+from ringhold.node.indexes import bulk_claims
 from ringhold.node.peers import links
 from ringhold.node.query import large_queries
 from ringhold.node.query.execution import counts
@@ -104,6 +105,7 @@ FEATURES: Mapping[str, Feature] = {
     "batch_ids": Feature(0.5, needs=("batches",)),
     "set_many": Feature(0.4, needs=("batches",)),
     "history_settings": Feature(0.3, excludes=("applications",)),  # these check their losses against one size
+    "unique_builds": Feature(0.5, excludes=("documents", "foreign_restores")),  # these expect no further index
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -134,6 +136,7 @@ Other clients have their own keys, but share the partitions, backups, watches an
 * `priorities`: order the queue by a descending and an ascending field.
 * `bookings`: query a room and book it with the read token, while holds expire and an index is created and dropped.
 * `squads`: query across shards in transactions, beside TTLs, range deletes, unique values and index rebuilds.
+* `unique_builds`: steal, swap and reuse values while their unique index is built, rebuilt and dropped.
 * `foreign_restores`: restore the backups of another cluster, whose versions are far ahead.
 
 These features affect the whole cluster:
@@ -260,6 +263,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("KEYS_PER_ROUND_MAX", 2, expiry),
             (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
             (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),
+            *constants("PAGE_ENTRIES_MAX", 3, bulk_claims),
             (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
             (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
             *constants("SWEPT_ROWS_MAX", 2, journals),
@@ -347,7 +351,7 @@ class Draw:
             if not self.features.issuperset(needs) or self.features.intersection(excludes):
                 raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
         if self.features.isdisjoint(
-            {*WITH_CLIENTS, "squads", "queue", "plain_service", "backups", "continuous_backup"}
+            {*WITH_CLIENTS, "squads", "unique_builds", "queue", "plain_service", "backups", "continuous_backup"}
         ):
             raise ValueError("none of these features has a client")
 

@@ -27,7 +27,7 @@ from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.bulk.delete_range import RangeDeletes
 from ringhold.node.gateway.bulk.first_notes import Notes
 from ringhold.node.gateway.bulk.patch_first import FirstPatches
-from ringhold.node.indexes import builder
+from ringhold.node.indexes import build_pace, builder
 from ringhold.node.indexes.claim_collector import ClaimCollector
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers import links
@@ -153,7 +153,7 @@ BRANCHES_READ = method(Branches._read)
 BRANCHES_REFUSED = constant(branches, "REFUSED")
 BRANCHES_TRANSACT = method(Branches.transact)
 BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
-BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
+BUILDER_STEP_RECORDS_MAX = constant(build_pace, "STEP_RECORDS_MAX")
 CHANGED_KEYS_TAKE = method(ChangedKeys.take)
 CHECKS_DERIVATION_PROBLEM = used_by(record_checks, record_checks.derivation_problem)
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")

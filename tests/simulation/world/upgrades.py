@@ -18,6 +18,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
 from ringhold.node.gateway.gateway import Gateway
+from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
 from ringhold.node.statemachine.operations import LEADER_KINDS
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.ring.access import permissions_of
@@ -138,6 +139,10 @@ def needed_level(group: int, command: bytes) -> int:
     """The lowest feature level at which a command may be logged. It is stated here apart from the product's tables."""
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
         return decode_change(command).feature_level or OLD_LEVEL
+    if command.startswith(INDEX_COMMAND):
+        parsed = parse_index_command(command)
+        if parsed.step.defers_claims or parsed.WhichOneof("kind") in ("free_claims", "claim_step"):
+            return 9
     return OLD_LEVEL
 
 

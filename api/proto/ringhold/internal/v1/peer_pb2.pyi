@@ -146,7 +146,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "has_write_queue", "needs_link_test", "offered_bytes_per_s", "usual_sync_us", "disk_stalled", "fallen_behind", "clock_readings", "wall_clock_ms")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest", "clock_may_stop", "has_backlog", "has_write_queue", "needs_link_test", "offered_bytes_per_s", "usual_sync_us", "disk_stalled", "fallen_behind", "clock_readings", "wall_clock_ms", "has_no_clients")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -177,6 +177,7 @@ class Heartbeat(_message.Message):
     FALLEN_BEHIND_FIELD_NUMBER: _ClassVar[int]
     CLOCK_READINGS_FIELD_NUMBER: _ClassVar[int]
     WALL_CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
+    HAS_NO_CLIENTS_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -207,7 +208,8 @@ class Heartbeat(_message.Message):
     fallen_behind: bool
     clock_readings: bytes
     wall_clock_ms: int
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., has_write_queue: bool = ..., needs_link_test: bool = ..., offered_bytes_per_s: _Optional[int] = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ..., clock_readings: _Optional[bytes] = ..., wall_clock_ms: _Optional[int] = ...) -> None: ...
+    has_no_clients: bool
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ..., clock_may_stop: bool = ..., has_backlog: bool = ..., has_write_queue: bool = ..., needs_link_test: bool = ..., offered_bytes_per_s: _Optional[int] = ..., usual_sync_us: _Optional[int] = ..., disk_stalled: bool = ..., fallen_behind: bool = ..., clock_readings: _Optional[bytes] = ..., wall_clock_ms: _Optional[int] = ..., has_no_clients: bool = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index", "clock_reading")
@@ -372,7 +374,7 @@ class RowChanges(_message.Message):
     def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deleted_keys: _Optional[_Iterable[bytes]] = ..., deleted_starts: _Optional[_Iterable[bytes]] = ..., deleted_ends: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Request(_message.Message):
-    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "padding", "snapshot_advice", "digest")
+    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "padding", "snapshot_advice", "digest")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     STAGES_FROM_US_FIELD_NUMBER: _ClassVar[int]
@@ -404,6 +406,7 @@ class Request(_message.Message):
     CHANGE_QUOTA_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     LOOKUP_FIELD_NUMBER: _ClassVar[int]
+    FREE_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     PADDING_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_ADVICE_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -438,10 +441,11 @@ class Request(_message.Message):
     change_quota: ChangeQuotaRequest
     claims: ClaimsRequest
     lookup: LookupRequest
+    free_claims: FreeClaimsRequest
     padding: bytes
     snapshot_advice: SnapshotAdvice
     digest: DigestRequest
-    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveRequest, _Mapping]] = ..., confirm: _Optional[_Union[ConfirmRequest, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ..., padding: _Optional[bytes] = ..., snapshot_advice: _Optional[_Union[SnapshotAdvice, _Mapping]] = ..., digest: _Optional[_Union[DigestRequest, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveRequest, _Mapping]] = ..., confirm: _Optional[_Union[ConfirmRequest, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsRequest, _Mapping]] = ..., padding: _Optional[bytes] = ..., snapshot_advice: _Optional[_Union[SnapshotAdvice, _Mapping]] = ..., digest: _Optional[_Union[DigestRequest, _Mapping]] = ...) -> None: ...
 
 class SnapshotAdvice(_message.Message):
     __slots__ = ("group", "leader", "disk_bytes", "table_engine")
@@ -464,7 +468,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "digest", "packed_rows")
+    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "digest", "packed_rows")
     ID_FIELD_NUMBER: _ClassVar[int]
     STAGES_US_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -494,6 +498,7 @@ class Reply(_message.Message):
     CHANGE_QUOTA_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     LOOKUP_FIELD_NUMBER: _ClassVar[int]
+    FREE_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     PACKED_ROWS_FIELD_NUMBER: _ClassVar[int]
     id: int
@@ -525,9 +530,10 @@ class Reply(_message.Message):
     change_quota: int
     claims: ClaimsReply
     lookup: LookupReply
+    free_claims: FreeClaimsReply
     digest: DigestReply
     packed_rows: PackedRows
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")
@@ -912,6 +918,22 @@ class ClaimsReply(_message.Message):
     doubtful: _containers.RepeatedScalarFieldContainer[int]
     leader_hints: _containers.ScalarMap[int, str]
     def __init__(self, doubtful: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Mapping[int, str]] = ...) -> None: ...
+
+class FreeClaimsRequest(_message.Message):
+    __slots__ = ("group", "entries", "keys")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    group: int
+    entries: _containers.RepeatedScalarFieldContainer[bytes]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, group: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class FreeClaimsReply(_message.Message):
+    __slots__ = ("is_doubtful",)
+    IS_DOUBTFUL_FIELD_NUMBER: _ClassVar[int]
+    is_doubtful: bytes
+    def __init__(self, is_doubtful: _Optional[bytes] = ...) -> None: ...
 
 class LookupRequest(_message.Message):
     __slots__ = ("entry", "index_ids", "key_prefixes")

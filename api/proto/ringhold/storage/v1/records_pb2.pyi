@@ -614,7 +614,7 @@ class GroupCatalogOutline(_message.Message):
     def __init__(self, catalog: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[_Union[GroupCatalogOutline.Index, _Mapping]]] = ...) -> None: ...
 
 class LocalIndex(_message.Message):
-    __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures", "records_without_entries", "records_filtered_out")
+    __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures", "records_without_entries", "records_filtered_out", "needs_second_pass", "is_claiming", "entries_done")
     class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STATE_UNSPECIFIED: _ClassVar[LocalIndex.State]
@@ -649,6 +649,9 @@ class LocalIndex(_message.Message):
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_WITHOUT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_SECOND_PASS_FIELD_NUMBER: _ClassVar[int]
+    IS_CLAIMING_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_DONE_FIELD_NUMBER: _ClassVar[int]
     entry: CatalogEntry
     state: LocalIndex.State
     position: bytes
@@ -658,13 +661,18 @@ class LocalIndex(_message.Message):
     failures: _containers.RepeatedCompositeFieldContainer[LocalIndex.Failure]
     records_without_entries: int
     records_filtered_out: int
-    def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ...) -> None: ...
+    needs_second_pass: bool
+    is_claiming: bool
+    entries_done: int
+    def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., needs_second_pass: bool = ..., is_claiming: bool = ..., entries_done: _Optional[int] = ...) -> None: ...
 
 class IndexCommand(_message.Message):
-    __slots__ = ("catalog", "step", "survey_step", "expected_version", "begins_survey", "begins_nesting_survey", "tracks_gaps")
+    __slots__ = ("catalog", "step", "survey_step", "free_claims", "claim_step", "expected_version", "begins_survey", "begins_nesting_survey", "tracks_gaps")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     SURVEY_STEP_FIELD_NUMBER: _ClassVar[int]
+    FREE_CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    CLAIM_STEP_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_VERSION_FIELD_NUMBER: _ClassVar[int]
     BEGINS_SURVEY_FIELD_NUMBER: _ClassVar[int]
     BEGINS_NESTING_SURVEY_FIELD_NUMBER: _ClassVar[int]
@@ -672,11 +680,13 @@ class IndexCommand(_message.Message):
     catalog: Catalog
     step: IndexStep
     survey_step: SurveyStep
+    free_claims: FreeClaims
+    claim_step: ClaimStep
     expected_version: int
     begins_survey: bool
     begins_nesting_survey: bool
     tracks_gaps: bool
-    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ..., tracks_gaps: bool = ...) -> None: ...
+    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaims, _Mapping]] = ..., claim_step: _Optional[_Union[ClaimStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ..., tracks_gaps: bool = ...) -> None: ...
 
 class SurveyStep(_message.Message):
     __slots__ = ("start", "next", "array_fields", "covers_nesting", "nested_indexes")
@@ -693,7 +703,7 @@ class SurveyStep(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., covers_nesting: bool = ..., nested_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class IndexStep(_message.Message):
-    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out", "has_gap")
+    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out", "has_gap", "defers_claims")
     STAMP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -703,6 +713,7 @@ class IndexStep(_message.Message):
     RECORDS_WITHOUT_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
     HAS_GAP_FIELD_NUMBER: _ClassVar[int]
+    DEFERS_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     stamp: int
     id: int
     start: bytes
@@ -712,7 +723,32 @@ class IndexStep(_message.Message):
     records_without_entries: int
     records_filtered_out: int
     has_gap: bool
-    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., has_gap: bool = ...) -> None: ...
+    defers_claims: bool
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., has_gap: bool = ..., defers_claims: bool = ...) -> None: ...
+
+class FreeClaims(_message.Message):
+    __slots__ = ("entries", "keys")
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedScalarFieldContainer[bytes]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, entries: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class ClaimStep(_message.Message):
+    __slots__ = ("stamp", "id", "start", "next", "examined", "duplicates")
+    STAMP_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    START_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    DUPLICATES_FIELD_NUMBER: _ClassVar[int]
+    stamp: int
+    id: int
+    start: bytes
+    next: bytes
+    examined: int
+    duplicates: _containers.RepeatedCompositeFieldContainer[LocalIndex.Failure]
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., duplicates: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ...) -> None: ...
 
 class StepRecord(_message.Message):
     __slots__ = ("key", "version", "entries", "problem", "other_key")

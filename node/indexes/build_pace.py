@@ -1,0 +1,92 @@
+"""How large the steps of this node's index builds are, how many run at once, and how long the pauses are (P8).
+
+Without clients a build takes large steps and never rests. It looks for clients again before each round, so it gives way
+to the first one within a fraction of a second. See docs/internals/network.md, "Background work".
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from math import ceil
+
+from ...api._internal.batch_sizes import RECOVERY_GROWTH, SHRINKING
+from ..context import NodeContext
+from ..replication.pacer import Job
+from ..replication.replication import Replication
+from ..router.failures import PEER_ERRORS
+from .build_schedule import PARTITIONS_MAX, BuildSchedule
+
+STEP_RECORDS_MAX = 768
+"""The records of a step without clients. Raising it saves commits, and blocks each replica's event loop for longer."""
+PACED_STEP_RECORDS_MAX = 256
+"""The limit while clients call, but write to no partition that this node leads."""
+SMALL_STEP_RECORDS_MAX = 64
+"""The limit while clients write, whose commands wait behind a step on every replica. Also that of a transaction."""
+
+PAUSE_S_MIN, PAUSE_S_MAX = 0.001, 0.25
+
+CLAIMING_S_MAX = 3.0
+"""How long a build may wait for locks and other partitions, before the other builds get their turn."""
+CLAIMING_ROUND_TRIPS = 5
+"""Preparing and finishing the claims take two each, through other leaders, and the decision takes one."""
+
+
+class BuildPace:
+    """A *round* is `steps_at_once` steps, followed by `rest`."""
+
+    def __init__(self, *, context: NodeContext, replication: Replication) -> None:
+        self.schedule = BuildSchedule()
+        self._context = context
+        self._pacer = replication.pacer
+        self._clients = replication.client_activity
+        self._transaction_records_max = SMALL_STEP_RECORDS_MAX
+
+    def restart(self) -> None:
+        """Forget what earlier builds have measured."""
+        self.schedule = BuildSchedule()
+
+    @property
+    def _is_quiet(self) -> bool:
+        return self._clients.is_quiet(self._context.clock.now())
+
+    @property
+    def steps_at_once(self) -> int:
+        return PARTITIONS_MAX if self._is_quiet else self.schedule.partitions
+
+    @property
+    def records_max(self) -> int:
+        """The records or the claims in one command."""
+        if self._is_quiet:
+            return STEP_RECORDS_MAX
+        is_idle = self._pacer.is_idle(self._context.clock.now())
+        return min(STEP_RECORDS_MAX, PACED_STEP_RECORDS_MAX if is_idle else SMALL_STEP_RECORDS_MAX)
+
+    @property
+    def transaction_records_max(self) -> int:
+        return min(STEP_RECORDS_MAX, self._transaction_records_max)
+
+    @property
+    def claiming_s_max(self) -> float:
+        return CLAIMING_S_MAX * self._context.settings.timeout_factor
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Encloses one that locks claims. They shrink after a failure: on slow nodes a full one might never finish."""
+        try:
+            yield
+        except PEER_ERRORS:
+            self._transaction_records_max = ceil(self._transaction_records_max / SHRINKING)
+            raise
+        grown = ceil(self._transaction_records_max * RECOVERY_GROWTH)
+        self._transaction_records_max = min(grown, SMALL_STEP_RECORDS_MAX)
+
+    async def rest(self, *, steps: int, began: float) -> None:
+        """Pause after a round."""
+        now = self._context.clock.now()
+        factor = self._pacer.observe_work(Job.INDEX_BUILD, now)
+        if self._pacer.is_idle(now):
+            factor = 1.0
+        pause_s = self.schedule.end_round(steps=steps, took_s=now - began, factor=factor)
+        if self._is_quiet:
+            pause_s = 0.0
+        # Slow steps always reach the limit, so a fixed one would disable the pacer on slow nodes.
+        await self._context.clock.sleep(min(max(pause_s, PAUSE_S_MIN), PAUSE_S_MAX / factor))

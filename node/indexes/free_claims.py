@@ -1,0 +1,73 @@
+"""Has the leader of a partition take the claims that nobody has, for the second pass of a build (bulk_claims.py).
+
+That takes one command and no lock. It may be repeated, or apply late: a claim may name a record that lacks its value.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from itertools import count
+
+from ...api.errors import Overloaded, Reason, RingholdError, error_for
+from ...api.proto.ringhold.internal.v1.peer_pb2 import FreeClaimsReply, FreeClaimsRequest, Reply, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import FreeClaims, IndexCommand
+from ...ring.feature_levels import BULK_CLAIMS_LEVEL
+from ...ring.topology import SYSTEM_GROUP
+from ..context import NodeContext
+from ..peers.exchange import RequestLost
+from ..replication.pending import LeadershipLost
+from ..replication.replicas import ReplicaSet
+from ..router.outcomes import applied_outcome
+from ..router.router import LeaderAttempt, Router
+from ..statemachine.catalog import are_valid_free_claims, encode_index_command
+from .claim_audit import HeldEntry
+
+
+class FreeClaimRequests:
+    """It both asks and answers."""
+
+    def __init__(self, *, context: NodeContext, router: Router, replica_set: ReplicaSet) -> None:
+        self._context = context
+        self._router = router
+        self._replica_set = replica_set
+
+    async def take(self, group: int, held: Sequence[HeldEntry], deadline: float) -> list[HeldEntry]:
+        """Claim entries whose claims belong to this group. Returns the doubtful ones. Raises RingholdError."""
+        request = FreeClaimsRequest(group=group, entries=[entry for entry, _ in held], keys=[key for _, key in held])
+
+        async def remote(leader: LeaderAttempt) -> FreeClaimsReply:
+            return (await leader.send(Request(free_claims=request))).free_claims
+
+        for failures in count():
+            try:
+                reply = await self._router.call_leader(group, deadline, partial(self._answer, request), remote)
+                break
+            except Overloaded as error:  # a round has many commands, and would rarely get through without a retry
+                if error.reason == Reason.DISK_FULL or not await self._router.retry_policy.pause(failures, deadline):
+                    raise
+        if len(reply.is_doubtful) != len(held):  # silence must not settle an entry
+            raise error_for(Reason.UNKNOWN, "the reply does not mention every claim")
+        return [each for each, is_doubtful in zip(held, reply.is_doubtful, strict=True) if is_doubtful]
+
+    async def serve(self, request: Request) -> Reply:
+        """Answer another node."""
+        return Reply(free_claims=await self._answer(request.free_claims, request.timeout_ms / 1000))
+
+    async def _answer(self, request: FreeClaimsRequest, timeout_s: float) -> FreeClaimsReply:
+        groups, group, topology = self._router.groups, request.group, self._context.topology_store.current
+        claims = FreeClaims(entries=request.entries, keys=request.keys)
+        if group == SYSTEM_GROUP or not are_valid_free_claims(claims):  # replicas would stop at such a command (P11)
+            raise RingholdError("UNKNOWN_REQUEST", "the request for claims is invalid")
+        if topology is None or topology.feature_level < BULK_CLAIMS_LEVEL:  # the sender tries again
+            raise error_for(Reason.NOT_READY, "this node has not learned of the feature level yet")
+        if not groups.is_leader(group):
+            raise self._replica_set.not_leader(group)
+        command, now_ms = encode_index_command(IndexCommand(free_claims=claims)), groups.log_time_ms(group)
+        try:
+            async with asyncio.timeout(timeout_s):
+                applied = await self._router.proposals.propose(
+                    group, command, now_ms, len(claims.entries), stored_bytes=3 * len(command)
+                )
+        except (TimeoutError, LeadershipLost) as error:
+            raise RequestLost("no majority has answered in time") from error
+        return FreeClaimsReply(is_doubtful=applied_outcome(applied, None).details)
