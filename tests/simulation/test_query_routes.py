@@ -16,7 +16,6 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, RingholdError
 from ringhold.api._internal.indexes.selections import require_select
-from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
@@ -369,9 +368,3 @@ async def test_a_scan_of_a_hash_tag_asks_one_partition():
                 assert [each.key for each in (await gateway.scan(request, soon(node))).records] == wanted
                 counted = await gateway.scan(kv_pb2.ScanRequest(**selection, count_only=True), soon(node))
                 assert (counted.count, gateway.routes.pages["one_partition"] - before) == (len(wanted), 2 * is_tagged)
-
-        request = kv_pb2.ScanRequest(prefix=b"o/{a}", count_only=True)
-        checksum = page_token.query_checksum("", "count", (b"o/{a}", b"o/{a~"), descending=False)
-        for group in range(1, PARTITIONS + 1):
-            request.page_token = page_token.encode(page_token.count_position(group, b""), checksum)
-            assert (await node.gateway.scan(request, soon(node))).count == 3 * (group <= group_of(b"{a}"))

@@ -203,8 +203,9 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert levels["engine", "node-2"] == "ok"
     assert (levels["ports", "node-3"], levels["versions", ""]) == ("warning",) * 2
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
-    # That healing is off is no warning, but comes with advice.
-    assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")
+    # That healing is off and that there is no backup are no warnings, but come with advice.
+    others = [each for each in findings if each["check"] not in ("healing", "backups")]
+    assert [each for each in others if bool(each["advice"]) == (each["level"] == "ok")] == []
 
 
 def test_doctor_does_not_take_a_starting_node_for_a_blocked_one(tmp_path, monkeypatch, capsysbinary) -> None:
