@@ -34,6 +34,7 @@ from ringhold.gossip.ports import RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.context import NodeSettings
 from ringhold.node.node import NodeParts, RunningNode
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.peers.transport import (
@@ -409,7 +410,7 @@ def create_node(
     """Create a node without starting it. Its gossip handler is added to `exchange_handlers`."""
 
     def transport(
-        cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
+        store: TopologyStore, incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
     ) -> Transport:
         return MemoryTransport(network, node_id, incarnations)
 

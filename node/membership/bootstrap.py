@@ -15,7 +15,6 @@ from ...api._internal.backoff import growing_pauses_s
 from ...gossip.core.member import Member, MemberState
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import initial_topology
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeRecord, NodeState, Topology
 from ..context import NodeSettings
@@ -27,6 +26,10 @@ from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
 from .contact_failures import UNREACHABLE_ADVICE, ContactFailures, unreachable_text
 from .formation import (
+    FORMATION_ROUTE,
+    REQUEST_FIRST,
+    REQUEST_NEWEST,
+    TOPOLOGY_ROUTE,
     CreateCluster,
     Decision,
     FormationState,
@@ -36,6 +39,7 @@ from .formation import (
     decide_after_engine_loss,
     hash_of_seeds,
 )
+from .old_levels import lowest_release_for, old_cluster_text
 from .standalone import is_same_machine, member_refusal, nodes_elsewhere, outgrown_text, sole_member_text
 
 REQUEST_TIMEOUT_S = 0.5
@@ -50,12 +54,6 @@ all nodes asked all others, a large cluster would be too busy to answer the one 
 
 CENSUS_INTERVAL_S = 10.0
 """How often a node that can't create the cluster still asks all nodes, to report which ones are missing or differ."""
-
-FORMATION_ROUTE = "formation"
-TOPOLOGY_ROUTE = "topology"
-REQUEST_NEWEST = b""
-REQUEST_FIRST = b"founding"
-"""Bodies of a request on TOPOLOGY_ROUTE: for the newest topology, or for the first one (epoch 1)."""
 
 
 class Bootstrap:
@@ -208,14 +206,15 @@ class Bootstrap:
             others = await self._ask(self._settings.possible_members)  # most of them usually don't exist
             states = {address: answer for address, answer in others.items() if isinstance(answer, FormationState)}
             members = {address: state for address, state in states.items() if state.cluster_id}
-            decision = decide(own, self._seeds[0], answers | members)
+            answers |= members
+            decision = decide(own, self._seeds[0], answers)
         if isinstance(decision, CreateCluster) and (silent := self._silent_seeds(answers)):
             decision = WaitForCluster(f"these seeds have not answered, and may have a cluster: {', '.join(silent)}")
         match decision:
             case CreateCluster(nodes):
                 await self._create_cluster(nodes)
             case JoinCluster(address):
-                await self._join_cluster(address)
+                await self._join_cluster(address, answers[address])
             case WaitForCluster(reason):
                 self._wait_for(reason)
 
@@ -233,7 +232,7 @@ class Bootstrap:
         own, first = self.own_state(), addresses[0]
         answers = await self._request_states([first, *self._rng.sample(addresses[1:], SAMPLE_SIZE)])
         if isinstance(decision := self._decide(answers), JoinCluster):
-            await self._join_cluster(decision.address)
+            await self._join_cluster(decision.address, answers[decision.address])
             return False
         may_create = first in answers and answers[first].node.id == own.node.id  # this node is the first seed
         if may_create or self._clock.now() >= self._census_at:
@@ -256,21 +255,27 @@ class Bootstrap:
         cluster_id = self._rng.randbytes(8).hex()
         founders = [state.node for state in nodes]
         level = min(state.feature_level_max for state in nodes)
-        heal_after_s = self._settings.heal_after_s if level >= HEALING_LEVEL else 0
         topology = initial_topology(
-            own.cluster, cluster_id, own.partitions, own.replication_factor, founders, level, heal_after_s
+            own.cluster,
+            cluster_id,
+            own.partitions,
+            own.replication_factor,
+            founders,
+            level,
+            self._settings.heal_after_s,
         )
         await self._store.adopt(topology)
         self._log("cluster_created", cluster=own.cluster, cluster_id=cluster_id, nodes=len(topology.nodes))
 
-    async def _join_cluster(self, address: str) -> None:
-        """Adopt the topology of the node at `address`, and epoch 1, if the topology contains this node."""
+    async def _join_cluster(self, address: str, member: FormationState) -> None:
+        """Adopt the topology of the `member` at `address`, and epoch 1, if the topology contains this node."""
         first = await self.fetch_topology(address, REQUEST_FIRST)
         topology = await self.fetch_topology(address)
         if first is None or topology is None or (first.epoch, first.cluster_id) != (1, topology.cluster_id):
             return
-        reason = self._reason_not_to_join(topology)
-        if reason:
+        if member.feature_level_max < lowest_release_for(topology):
+            self._wait_for(old_cluster_text([member.node.name]))
+        elif reason := self._reason_not_to_join(topology):
             self._wait_for(reason)
             self.is_removed |= self._is_removed_from(topology)
         else:

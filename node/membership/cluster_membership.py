@@ -22,9 +22,10 @@ from ..runtime.histogram import Histogram
 from ..storage.checksums import Damaged
 from ..storage.replica_records import hosted_groups
 from ..storage.sequenced import EngineProgress
-from .bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE, Bootstrap, own_member
+from .bootstrap import Bootstrap, own_member
 from .contact_failures import ContactFailures
 from .feature_levels import PIN_ROUTE, FeatureLevels, PinLevel
+from .formation import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from .gossip_refusal_log import GossipRefusalLog
 from .identity_conflict import conflict_with_member, conflict_with_reported_position
 from .topology_follower import TopologyFollower

@@ -15,9 +15,8 @@ from msgspec import Meta
 from ...gossip.core.wire import WireError, decode, encode
 from ...gossip.ports import GossipRequestFailed, GossipTransport
 from ...ring.node import NodeDescriptor, NodeId
-from ...ring.topology import FEATURE_LEVEL_MAX
-from .bootstrap import FORMATION_ROUTE
-from .formation import FormationState
+from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from .formation import FORMATION_ROUTE, FormationState
 
 PIN_ROUTE = "pin-level"
 REQUEST_TIMEOUT_S = 2.0
@@ -59,8 +58,10 @@ class FeatureLevels:
         pin = decode(body, PinRequest)
         if pin.node_id != self._node_id:
             raise WireError("the request is for another node")
-        if pin.level > self._level_max:
-            raise WireError(f"this node supports feature levels up to {self._level_max}, not {pin.level}")
+        if not FEATURE_LEVEL_MIN <= pin.level <= self._level_max:  # so the leader of an old cluster does not admit it
+            raise WireError(
+                f"this node supports feature levels {FEATURE_LEVEL_MIN} to {self._level_max}, not {pin.level}"
+            )
         await self._pin_level(pin.level)
         return encode(pin)
 

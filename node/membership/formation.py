@@ -11,11 +11,16 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import NodeDescriptor, process_name
-from ...ring.topology import FEATURE_LEVEL_MAX
+from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
 from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
 from .standalone import is_same_machine, joiner_refusal
+
+FORMATION_ROUTE = "formation"
+TOPOLOGY_ROUTE = "topology"
+REQUEST_NEWEST = b""
+REQUEST_FIRST = b"founding"
+"""Bodies of a request on TOPOLOGY_ROUTE: for the newest topology, or for the first one (epoch 1)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +91,8 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
         answered = ", ".join(sorted(state.node.name for state in others.values())) or "none"
         missing = own.bootstrap_expect - len(nodes)
         return WaitForCluster(f"{missing} of {own.bootstrap_expect} nodes have not answered yet (so far: {answered})")
+    if old := sorted(state.node.name for state in others.values() if state.feature_level_max < FEATURE_LEVEL_MIN):
+        return WaitForCluster(f"these nodes run a release that is too old, and need this one: {', '.join(old)}")
     differing = {state.node.name: flags for state in others.values() if (flags := own.differing_flags(state))}
     if differing:
         flags_by_node = "; ".join(f"{name}: {', '.join(differing[name])}" for name in sorted(differing))
@@ -105,10 +112,15 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
 
 def choose_member(own: FormationState, members: Sequence[tuple[str, FormationState]]) -> Decision:
     """Join through the member with the newest topology, unless its cluster admits no other machine."""
-    address, newest = max(members, key=lambda member: member[1].epoch)
+    address, newest = newest_member(members)
     if newest.is_standalone and not is_same_machine(newest.node.name, own.node.name):
         return WaitForCluster(joiner_refusal(newest.node.name, own.node))
     return JoinCluster(address)
+
+
+def newest_member(members: Sequence[tuple[str, FormationState]]) -> tuple[str, FormationState]:
+    """The one with the newest topology, and of those the newest release, because an earlier one may be cut off."""
+    return max(members, key=lambda member: (member[1].epoch, member[1].feature_level_max))
 
 
 def with_further_processes(founders: Sequence[FormationState], answers: Iterable[FormationState]) -> Decision:
@@ -116,8 +128,6 @@ def with_further_processes(founders: Sequence[FormationState], answers: Iterable
 
     They don't count for `bootstrap_expect`, because a cluster of too few machines would not survive the loss of one.
     """
-    if any(state.feature_level_max < PROCESSES_LEVEL for state in founders):
-        return CreateCluster(founders)  # the others join later
     names = [process_name(state.node.name, number) for state in founders for number in range(2, state.processes + 1)]
     by_name = {state.node.name: state for state in answers}
     if missing := [name for name in names if name not in by_name]:
@@ -129,7 +139,7 @@ def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationSta
     """Like `decide`, for a node with a rebuilt engine: it returns to its own cluster, and never creates another."""
     members = [(address, state) for address, state in answers.items() if state.cluster_id == cluster_id]
     if members:
-        return JoinCluster(max(members, key=lambda member: member[1].epoch)[0])
+        return JoinCluster(newest_member(members)[0])
     foreign = sorted({state.node.name for state in answers.values() if state.cluster_id})
     empty = sorted({state.node.name for state in answers.values() if not state.cluster_id})
     details = f" (these nodes belong to another cluster: {', '.join(foreign)})" if foreign else ""

@@ -15,8 +15,7 @@ from contextlib import suppress
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport
 from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, Topology
-from .bootstrap import FORMATION_ROUTE, REQUEST_NEWEST, TOPOLOGY_ROUTE
-from .formation import FormationState
+from .formation import FORMATION_ROUTE, REQUEST_NEWEST, TOPOLOGY_ROUTE, FormationState
 
 SEARCH_S_MAX = 2.0
 """Higher: a node without its engine rejoins later if an address drops packets. Lower: a slow original is missed."""

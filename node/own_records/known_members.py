@@ -1,5 +1,6 @@
 """The members that gossip keeps over restarts, with the highest generation and nonce of each."""
 
+from collections.abc import Iterable
 from contextlib import suppress
 
 from ...api._internal.keys import prefix_end
@@ -7,7 +8,7 @@ from ...gossip.core.member import Member, as_unseen
 from ...gossip.core.wire import WireError, decode, encode
 from ..runtime.supervisor import Supervisor
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.engine import Engine, WriteBatch
+from ..storage.engine import Engine, Row, WriteBatch
 from ..storage.keyspace import node_key
 
 MEMBER_PREFIX = node_key("member/")
@@ -38,12 +39,16 @@ class KnownMembers:
 
 
 def load_known_members(engine: Engine) -> tuple[Member, ...]:
-    """All stored members. Raises Damaged.
+    """All stored members. Raises Damaged."""
+    return decode_members(engine.scan(MEMBER_PREFIX, prefix_end(MEMBER_PREFIX), limit=MEMBERS_PER_SCAN))
+
+
+def decode_members(rows: Iterable[Row]) -> tuple[Member, ...]:
+    """The members in the rows under MEMBER_PREFIX. Raises Damaged.
 
     Leaves out records that gossip would refuse, which an earlier version with other limits has stored. The next record
     of the member replaces them.
     """
-    rows = engine.scan(MEMBER_PREFIX, prefix_end(MEMBER_PREFIX), limit=MEMBERS_PER_SCAN)
     members = []
     for _, stored in rows:
         with suppress(WireError):

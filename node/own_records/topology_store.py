@@ -159,9 +159,9 @@ class TopologyStore:
         return True
 
     async def _store(self, topology: Topology, batch: WriteBatch) -> None:
-        level = self._current.feature_level if self._current else 1
-        if self._pin_level is not None and topology.feature_level > level:
-            await self._pin_level(topology.feature_level)
+        level = self._current.effective_level if self._current else 0
+        if self._pin_level is not None and topology.effective_level > level:
+            await self._pin_level(topology.effective_level)
         batch.put(TOPOLOGY_KEY, add_checksum(topology.to_json()))
         self._engine.write(batch)
         await self._engine.sync()

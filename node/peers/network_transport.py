@@ -29,6 +29,7 @@ from ...api._internal.backoff import longest_pause_s
 from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled, reconnection
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
 from ...gossip.cluster_secrets import NotAuthenticated
+from ...ring.topology import FEATURE_LEVEL_MIN
 from ..raft.validation import InvalidMessage, check_heartbeat
 from ..runtime.supervisor import Supervisor
 from .authentication import Authenticator, Opening
@@ -139,6 +140,7 @@ class NetworkTransport:
         *,
         node_id: str,
         cluster_id: Callable[[], str],
+        stored_level: Callable[[], int],
         incarnations: Incarnations,
         supervisor: Supervisor,
         rng: random.Random,
@@ -148,6 +150,7 @@ class NetworkTransport:
         self._node_id = node_id
         self._incarnations = incarnations
         self._cluster_id = cluster_id
+        self._stored_level = stored_level
         self._supervisor = supervisor
         self._rng = rng
         self._dials = dials
@@ -543,7 +546,11 @@ class NetworkTransport:
 
     def _hello(self, peer_id: str) -> Hello:
         hello = Hello(
-            cluster_id=self._cluster_id(), node_id=self._node_id, target_node_id=peer_id, prefers_websocket=True
+            cluster_id=self._cluster_id(),
+            node_id=self._node_id,
+            target_node_id=peer_id,
+            prefers_websocket=True,
+            feature_level_min=FEATURE_LEVEL_MIN,
         )
         return self._incarnations.complete_hello(hello, peer_id)
 
@@ -559,6 +566,11 @@ class NetworkTransport:
             raise HelloRefused(f"node {hello.node_id} answered instead of {expected_id}")
         if hello.node_id not in self._addresses:
             raise HelloRefused(f"node {hello.node_id} is not a member")
+        if max(hello.feature_level_min, self._stored_level()) < FEATURE_LEVEL_MIN:  # see membership/old_levels.py
+            raise HelloRefused(
+                f"node {hello.node_id} runs an earlier release in a cluster below feature level {FEATURE_LEVEL_MIN}: "
+                "restart it with the release of the other nodes"
+            )
         refusal = self._dials.refusals.active(loop_time()).get(hello.node_id)
         if refusal is not None:
             raise HelloRefused(f"node {hello.node_id} has sent an invalid message: {refusal.error}")

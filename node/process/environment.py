@@ -19,9 +19,9 @@ from ..context import NodeSettings
 from ..datadir.directory import Identity
 from ..datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
 from ..logs import event_log, get_logger
-from ..membership.bootstrap import FORMATION_ROUTE
-from ..membership.formation import FormationState
+from ..membership.formation import FORMATION_ROUTE, FormationState
 from ..node import NodeParts, RunningNode
+from ..own_records.topology_store import TopologyStore
 from ..peers.authentication import Authenticator
 from ..peers.dial_log import DialLog
 from ..peers.incarnations import Incarnations
@@ -80,11 +80,12 @@ def make_node(
         await asyncio.to_thread(opened.folder.pin_level, feature_level)
 
     def make_transport(
-        cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
+        store: TopologyStore, incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
     ) -> Transport:
         return NetworkTransport(
             node_id=settings.node.id,
-            cluster_id=cluster_id,
+            cluster_id=lambda: store.cluster_id,
+            stored_level=lambda: store.topology.feature_level,
             incarnations=incarnations,
             supervisor=supervisor,
             rng=rng,

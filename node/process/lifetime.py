@@ -35,6 +35,7 @@ from .connection_renewal import renew_connections
 from .earlier_openness import check_no_client_is_cut_off
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
+from .old_directory import check_is_no_rolling_upgrade, pin_minimum_level
 from .owner_token import check_is_only_node
 from .pod import start_pod_upkeep, with_zone
 from .servers import BoundPorts, bind_grpc, make_grpc_server, start_servers
@@ -162,7 +163,7 @@ async def run_once(
         DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()  # makes room on a full disk
         folder = DataDirectory(config.data_dir)
         stack.callback(folder.close)
-        folder.identity()  # refuses format 1 before its missing cluster secret is reported or created
+        await check_is_no_rolling_upgrade(config, folder, tls)  # also refuses format 1, which has no cluster secret
         server = make_grpc_server(config.limits, config.memory)
         stack.push_async_callback(server.stop, None)  # releases the port if the start fails
         bind_grpc(server, config.grpc, tls)
@@ -170,8 +171,7 @@ async def run_once(
         folder.publish_http_address("https" if tls else "http", *parse_address(config.http))
         cluster_secrets = open_cluster_secrets(config)
         opened = open_storage(folder, config, above_generation, tls, stack)
-        check_access_settings(config, opened)
-        check_has_seeds(config, opened)
+        check_settings(config, opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
         refused_callers = UnauthenticatedCallers(warn=warn, clock=BootClock())
@@ -180,6 +180,7 @@ async def run_once(
         )
         stack.push_async_callback(exchange.close)
         await check_is_no_copy(config, opened, exchange, above_generation)
+        pin_minimum_level(opened)
         checks = ClusterChecks(guard, cluster_secrets, refused_callers, learned_addresses(config, exchange), tls)
 
         def note_damage_and_fail(part: str, error: BaseException) -> None:
@@ -211,11 +212,12 @@ async def run_once(
     return result
 
 
-def check_access_settings(config: NodeConfig, opened: OpenedDirectory) -> None:
-    """Raises StartupError if the settings for access don't fit the directory."""
+def check_settings(config: NodeConfig, opened: OpenedDirectory) -> None:
+    """Raises StartupError if the settings for access or the seeds don't fit the directory."""
     if config.owner_token_file:
         check_is_only_node(opened)
     check_no_client_is_cut_off(config, opened)
+    check_has_seeds(config, opened)
 
 
 async def secure_node_id(node: RunningNode, opened: OpenedDirectory) -> None:

@@ -15,10 +15,9 @@ from dataclasses import dataclass
 import msgspec
 
 from ...api._internal.backoff import longest_pause_s
-from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import process_name
 from ..config import NodeConfig
-from ..datadir.directory import DataDirectory, Identity, format_of_level, read_identity
+from ..datadir.directory import DataDirectory, Identity, read_identity
 from ..datadir.disk_space import DirectoryDevice
 from ..datadir.process_directories import further_members, process_directory
 from ..logs import get_logger
@@ -225,23 +224,10 @@ class MachineSupervisor:
         first = self._children[0]
         if child is first:
             return
-        if asks_for_zone(self._machine) or not self._is_certificate_accepted():
+        if asks_for_zone(self._machine):
             await self._wait_until(lambda: first.has_started or first.has_failed)
             if not first.has_started:
                 self._give_up(first)  # the others wait for what only the first process can find out
-        if not self._is_certificate_accepted() and not self._is_stopping and child.number == 2:
-            reason = "with TLS, further processes start when the first has joined a cluster of feature level 3"
-            self._log.warning("processes_waiting", reason=reason)
-        await self._wait_until(self._is_certificate_accepted)
-
-    def _is_certificate_accepted(self) -> bool:
-        """Whether the cluster accepts the shared certificate of further processes. Earlier releases refuse it."""
-        if self._machine.tls_cert_file is None:
-            return True
-        identities = [each for each in map(self._identity, self._children) if each and each.cluster_id]
-        if identities:
-            return any(each.format >= format_of_level(PROCESSES_LEVEL) for each in identities)
-        return bool(self._machine.bootstrap_expect) or not self._machine.seeds  # the founders wait for all processes
 
     async def _wait_until(self, condition: Callable[[], bool]) -> None:
         """Poll until the condition holds, or the supervisor stops."""

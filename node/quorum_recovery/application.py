@@ -68,7 +68,9 @@ async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     Raises UnusableDirectory if the plan does not fit; then nothing was changed. After EngineFailed or OSError the call
     can be repeated.
     """
-    if is_plan_pending(node, plan):
+    is_pending = is_plan_pending(node, plan)
+    node.folder.pin_level(plan.topology.effective_level)  # releases below the minimum would misread the modes
+    if is_pending:
         for group in plan.groups:
             if group.task_for(node.identity.node_id) in (ReplicaTask.CREATE_EMPTY, ReplicaTask.DESTROY):
                 # Only the rows: the log, the vote and the state are deleted in the batch.

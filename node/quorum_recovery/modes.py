@@ -9,12 +9,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
-from ...ring.feature_levels import SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..replication.raft_storage import scan_entries
 from ..statemachine.backup_commands import BACKUP_COMMAND, REQUEST_BYTES, parse_backup_command
 from ..statemachine.contract import UnknownCommand
-from ..statemachine.modes import READ_ONLY_MODES, adopt_mode, commit_mode, set_cluster_mode
+from ..statemachine.modes import adopt_mode, commit_mode, set_cluster_mode
 from ..storage.engine import Engine
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ModeReport
@@ -89,7 +88,7 @@ def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
     mode.position, mode.cluster_id = brief, plan.cluster_id
     if group.verdict is GroupVerdict.RESTARTED:
         adopt_mode(state, mode)
-    elif plan.topology.feature_level >= SLOTS_LEVEL:
+    else:
         last_term, _ = group.best_position
         # The mode of an earlier recovery stays if another replica may have adopted it within the surviving log.
         del state.recovered_modes[sum(each.after_term < last_term for each in state.recovered_modes) :]
@@ -98,24 +97,8 @@ def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
 
 def explain_mode(plan: RecoveryPlan) -> Iterator[str]:
     if plan.mode is None:
-        if any(each.mode.step for group in plan.groups for each in group.replicas.values()):
-            yield (
-                "The cluster is or was frozen or a standby, and version 0.3.0 has inspected a node. So partitions may "
-                "take or refuse writes wrongly: inspect all nodes with this version."
-            )
         return
-    command = "unfreeze"
     if plan.mode.kind == GroupMode.KIND_STANDBY:
-        command = "restore --follow"
         yield "The cluster stays a standby. `ringhold backup restore --follow` brings back what it has lost."
     elif plan.mode.kind == GroupMode.KIND_FROZEN:
-        command = "freeze"
         yield "The cluster stays frozen until `ringhold backup unfreeze`."
-    is_read_only = plan.mode.kind in READ_ONLY_MODES
-    kinds = (group.replicas[group.best_node].mode.kind for group in plan.groups[1:] if group.best_node)
-    missed = sum((kind in READ_ONLY_MODES) != is_read_only for kind in kinds)
-    if missed and plan.topology.feature_level < SLOTS_LEVEL:
-        yield (
-            f"Partitions that have missed a change of the mode: {missed}. Below feature level {SLOTS_LEVEL} they "
-            f"{'take' if is_read_only else 'refuse'} writes until you run `ringhold backup {command}`."
-        )

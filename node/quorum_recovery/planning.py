@@ -74,7 +74,7 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
         fingerprints={node_id: report.fingerprint for node_id, report in survivors.items()},
         removed_nodes=tuple(node.name for node in lost),
         vacated_nodes=tuple(node.id for node in newest.nodes if node.state is NodeState.VACATED),
-        mode=plan_mode(groups, newest.cluster_id) if all(each.has_modes for each in reports) else None,
+        mode=plan_mode(groups, newest.cluster_id),
     )
 
 
@@ -97,6 +97,8 @@ def _recovered_node(node: NodeRecord, lost: Sequence[NodeRecord], groups: Sequen
 def _check_survivors(reports: Sequence[NodeReport], survivors: Mapping[str, NodeReport]) -> None:
     if not reports:
         raise RecoveryRefused("no surviving node was given: at least one data directory is needed")
+    if old := sorted(report.name for report in reports if not report.has_modes):
+        raise RecoveryRefused(f"an earlier release has inspected {', '.join(old)}: inspect all nodes with this one")
     if len(survivors) < len(reports):
         names = [report.name for report in reports]
         duplicate = next(name for name in names if names.count(name) > 1)

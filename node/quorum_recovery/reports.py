@@ -104,7 +104,7 @@ class NodeReport:
     replicas: tuple[ReplicaReport, ...]
     data_loss: str = ""
     has_modes: bool = False
-    """False if version 0.3.0 has made the report. That version would not apply the mode of a plan either."""
+    """False in a report of 0.3.0 or earlier, which is refused, because a standby would take writes afterwards."""
 
     @property
     def fingerprint(self) -> str:

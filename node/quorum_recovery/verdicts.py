@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Iterator
 
-from ...ring.feature_levels import REBUILDS_LEVEL, TRANSACTIONS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from .modes import explain_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
@@ -126,7 +125,7 @@ def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:
     """What a partition that loses writes does to the others. The counts are those of the applied rows."""
     verdicts = {group.group: group.verdict for group in plan.groups if group.group != SYSTEM_GROUP}
     losing = {group for group, verdict in verdicts.items() if verdict is not GroupVerdict.INTACT}
-    if not losing or plan.topology.feature_level < TRANSACTIONS_LEVEL:
+    if not losing:
         return
     best = [group.replicas[group.best_node].transactions for group in plan.groups if group.best_node]
     waiting = sum((Counter(each.parts_by_home) for each in best), Counter[int]())
@@ -143,9 +142,7 @@ def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:
             "(--restart-empty)."
         )
     if names := sorted({name for each in best for name in each.unique_indexes}):
-        can_rebuild = plan.topology.feature_level >= REBUILDS_LEVEL
-        remedy = "Run `ringhold index rebuild NAME` for each" if can_rebuild else "Drop each and create it again"
         yield (
-            f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. {remedy} "
-            "before applications write. The build lists any duplicates."
+            f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. Run "
+            "`ringhold index rebuild NAME` for each before applications write. The build lists any duplicates."
         )

@@ -2,22 +2,30 @@
 
 In this order no node can run a release that lacks a committed level, because such a release refuses a *pinned* data
 directory. A refusal while asking changes nothing. A later one leaves the level as it is, but the nodes that were pinned
-stay so. See docs/internals/cluster.md, "Feature levels".
+stay so. The operator asks for each level above the minimum, and the leader commits the minimum by itself. See
+docs/internals/cluster.md, "Feature levels".
 """
 
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from ...api.errors import Reason, error_for
+from ...api._internal.backoff import growing_pauses_s
+from ...api.errors import Reason, RingholdError, error_for
 from ...gossip.core.member import Member
 from ...ring.changes import TopologyChangeRefused, with_feature_level
 from ...ring.node import NodeDescriptor
-from ...ring.topology import NodeState, Topology
+from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, NodeState, Topology
 from ..membership.feature_levels import FeatureLevels
 from ..membership.topology_follower import wait_until_adopted
 from ..own_records.topology_store import TopologyStore
+from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
-from .topology_changes import TopologyChanges
+from ..runtime.events import EventLog
+from .topology_changes import TopologyChanges, errors_for_clients
+
+RETRY_S_MIN = 0.2
+RETRY_S_MAX = 3.0
+"""The pauses between the tries to commit the minimum level. Each try of the leader asks all nodes."""
 
 
 class ClusterUpgrade:
@@ -31,12 +39,30 @@ class ClusterUpgrade:
         feature_levels: FeatureLevels,
         members: Callable[[], Sequence[Member]],
         clock: Clock,
+        log: EventLog,
     ) -> None:
         self._store = topology_store
         self._topology_changes = topology_changes
         self._feature_levels = feature_levels
         self._members = members
         self._clock = clock
+        self._log = log
+
+    async def raise_to_minimum(self) -> None:
+        """Return when the stored level is at least the minimum. Until then, try to raise it while this node leads."""
+        pauses_s, reason = growing_pauses_s(RETRY_S_MIN, RETRY_S_MAX), ""
+        while self._store.topology.feature_level < FEATURE_LEVEL_MIN:
+            try:
+                if self._topology_changes.is_leader:
+                    with errors_for_clients():
+                        await self.raise_level(is_dry_run=False, level_max=FEATURE_LEVEL_MIN)
+            except NotLeader:
+                pass  # the next leader continues
+            except RingholdError as error:
+                if error.message != reason:
+                    reason = error.message
+                    self._log("minimum_level_not_stored", reason=reason)
+            await self._clock.sleep(next(pauses_s))
 
     async def next_level(self) -> int:
         """The highest level that all nodes support. Any node can call this.
@@ -53,21 +79,21 @@ class ClusterUpgrade:
                 "will never come back",
             )
         lowest, highest = min(levels.values()), max(levels.values())
-        if lowest <= topology.feature_level < highest:
-            old = names_except(nodes, [node_id for node_id, level in levels.items() if level > topology.feature_level])
+        wanted = max(topology.feature_level + 1, FEATURE_LEVEL_MIN)
+        if lowest < wanted <= highest:
+            old = names_except(nodes, [node_id for node_id, level in levels.items() if level >= wanted])
             raise error_for(
                 Reason.CHANGE_REFUSED,
-                f"feature level {topology.feature_level + 1} is not supported by {old}: restart all nodes with the new "
-                "release first",
+                f"feature level {wanted} is not supported by {old}: restart all nodes with the new release first",
             )
         return lowest
 
-    async def raise_level(self, *, is_dry_run: bool) -> tuple[Topology, Topology]:
-        """Commit `next_level` as the leader of the system group. Returns the topologies before and after.
+    async def raise_level(self, *, is_dry_run: bool, level_max: int = FEATURE_LEVEL_MAX) -> tuple[Topology, Topology]:
+        """Commit `next_level`, up to `level_max`, as the leader of the system group.
 
-        Raises what `next_level` and `TopologyChanges.commit` raise.
+        Returns the topologies before and after. Raises what `next_level` and `TopologyChanges.commit` raise.
         """
-        level = await self.next_level()
+        level = min(await self.next_level(), level_max)
         before, after = await self._topology_changes.dry_run(lambda topology: with_feature_level(topology, level))
         if is_dry_run or after is before:
             return before, after

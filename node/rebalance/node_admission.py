@@ -13,6 +13,7 @@ from ...gossip.core.member import Member, MemberState
 from ...ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
 from ...ring.topology import InvalidTopology, Topology
 from ..membership.feature_levels import FeatureLevels
+from ..membership.old_levels import lowest_release_for
 from ..membership.standalone import is_same_machine, joiner_refusal
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
@@ -113,17 +114,17 @@ class NodeAdmission:
 
     async def _pin_new_members(self, topology: Topology, members: Sequence[Member]) -> list[Member]:
         """Pin new members to the level of the cluster. Returns the members, except new ones that are not pinned."""
-        level = topology.feature_level
-        new = [member.node for member in members if topology.node(member.node.id) is None]
-        if level == 1 or not new:  # every release has level 1
+        new = [member for member in members if topology.node(member.node.id) is None]
+        if not new:
             return list(members)
-        pinned = await self._feature_levels.pin(new, level)
-        unpinned = {node.id: node for node in new if node.id not in pinned}
-        supported = await self._feature_levels.supported(list(unpinned.values()))
-        for member in members:
-            if supported.get(member.node.id, level) < level:
+        level, lowest = topology.effective_level, lowest_release_for(topology)
+        supported = await self._feature_levels.supported([member.node for member in new])
+        for member in new:
+            if supported.get(member.node.id, lowest) < lowest:
                 self._refuse(member, f"the cluster has feature level {level}: the node needs a newer release")
-        return [member for member in members if member.node.id not in unpinned]
+        able = [member.node for member in new if supported.get(member.node.id, 0) >= lowest]
+        pinned = await self._feature_levels.pin(able, level)
+        return [member for member in members if member not in new or member.node.id in pinned]
 
     async def _placements_for(self, topology: Topology, members: Sequence[Member]) -> CollectedPlacements:
         """The placements needed to check majorities. The nodes are asked only if a member replaces another node."""

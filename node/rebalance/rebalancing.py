@@ -47,13 +47,18 @@ class Rebalancing:
         self.placement_collector = collector = PlacementCollector(
             node_id=node_id, router=router, placement_service=self.placements
         )
-        upgrade = ClusterUpgrade(
-            topology_store=store, topology_changes=changes, feature_levels=levels, members=gossip.members, clock=clock
+        self.cluster_upgrade = ClusterUpgrade(
+            topology_store=store,
+            topology_changes=changes,
+            feature_levels=levels,
+            members=gossip.members,
+            clock=clock,
+            log=log,
         )
         self.admin_commands = AdminCommands(
             topology_changes=changes,
             placement_collector=collector,
-            cluster_upgrade=upgrade,
+            cluster_upgrade=self.cluster_upgrade,
             router=router,
             member=lambda peer: None if is_stalled(peer) else gossip.member(peer),
             run_in_thread=run_in_thread,

@@ -15,8 +15,8 @@ from ...gossip.authentication import RequestReceiver
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.core.wire import ROUTES
 from ...gossip.http import PATH_PREFIX, ClusterGuard, routes
-from ..membership.bootstrap import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..membership.feature_levels import PIN_ROUTE
+from ..membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..membership.gossip_refusal_log import GossipRefusalLog
 from ..node import RunningNode
 from ..peers.learned_addresses import LearnedAddresses

@@ -8,10 +8,10 @@ from ...api._internal.keys import prefix_end
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.keyspace import node_key, row_key
+from ..storage.old_engines import OldEngine, open_old_engine
 from ..storage.synced_position import NO_POSITION, EnginePosition, PositionLost, read_position_file
 from .directories import UpgradeDirectory, UpgradeRefused
 from .format_1 import decode_old_row, decode_old_topology, decode_reported_position
-from .old_engines import OldEngine, open_old_engine
 
 REPORTED_PREFIX = node_key("heard/")
 

@@ -184,6 +184,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
                 ),
                 members=lambda: (),
                 clock=clock,
+                log=lambda event, **figures: None,
             ),
             router=changes,
             member=lambda _: None,

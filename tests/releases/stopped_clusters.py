@@ -3,6 +3,7 @@
 `make release-fixtures` runs this module, which writes the fixtures that are missing.
 """
 
+import asyncio
 import json
 import os
 import shutil
@@ -10,11 +11,11 @@ import tarfile
 import tempfile
 from collections import defaultdict
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 
-from support.nodes import NodeProcess, running_nodes
+from support.nodes import NodeProcess, run_ringhold, running_nodes
 from support.ports import free_ports
 from support.releases import (
     RELEASE_0_1,
@@ -28,14 +29,18 @@ from support.releases import (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_11,
 )
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
+from ringhold.gossip.authentication import RequestSender
+from ringhold.gossip.http import ClusterGuard, HttpGossipTransport
+from ringhold.node.membership.formation import REQUEST_NEWEST, TOPOLOGY_ROUTE
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import decode_message
 from ringhold.node.storage.keyspace import Kind
-from ringhold.node.upgrade.old_engines import open_old_engine
+from ringhold.node.storage.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
 FIXTURE_NAMES = {
@@ -50,6 +55,7 @@ FIXTURE_NAMES = {
     RELEASE_0_8: "format-8",
     RELEASE_0_9: "format-9",
     RELEASE_0_10: "release-0.10",
+    RELEASE_0_11: "release-0.11",
 }
 """Only the first release with a storage format is named after it."""
 
@@ -136,7 +142,40 @@ class StoppedCluster:
                 assert [(match.index_value, match.key) for match in found] == sorted(expected)
 
     def client(self, nodes, user="root"):
-        return Client([node.grpc for node in nodes], token=self.notes.get("tokens", {}).get(user), timeout=60)
+        return Client([node.grpc for node in nodes], token=self.token(user), timeout=60)
+
+    def token(self, user):
+        return self.notes.get("tokens", {}).get(user) if (self.folder / "notes.json").exists() else None
+
+
+def run_command(cluster, nodes, *words):
+    """Runs a command that must succeed, as the administrator if there is one. Returns its output."""
+    if token := cluster.token("root"):
+        (cluster.folder / "token").write_text(token)
+        words = (*words, "--token-file", str(cluster.folder / "token"))
+    done = run_ringhold(*words, "--endpoints", nodes[0].grpc, "--timeout", "60")
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def recover_alone(cluster, node):
+    """Makes a stopped node the only member of its cluster. Returns it without seeds."""
+    done = run_ringhold("recover", "--unsafe", "--yes", "--data-dir", str(node.data_dir))
+    assert done.returncode == 0, done.stdout + done.stderr
+    return replace(node, arguments=["--engine", cluster.engine, "--host", "machine", "--disk-reserve-bytes", "0"])
+
+
+def stored_level(node):
+    """The feature level in the topology of a running node. Clients are told at least the minimum."""
+
+    async def fetch():
+        transport = HttpGossipTransport(guard=ClusterGuard("ringhold"), sender=RequestSender(node.cluster_secrets()))
+        try:
+            return await transport.request(node.http, TOPOLOGY_ROUTE, REQUEST_NEWEST, 60)
+        finally:
+            await transport.close()
+
+    return json.loads(asyncio.run(fetch()))["feature_level"]
 
 
 def noted(record):

@@ -295,7 +295,7 @@ async def test_a_count_continues_after_a_crash(monkeypatch):
 
 @virtual_time
 async def test_stored_tallies_that_have_missed_a_write_are_void_and_go_with_their_quota(monkeypatch):
-    """tests/releases/test_own_records.py has a real release that changes the records without them."""
+    """As after a rollback to 0.3.0, which changes the records without them."""
     async with cluster(1) as made:
         (machine,) = made.machines
         await limit(machine.node, b"q/", 10**6)

@@ -52,7 +52,7 @@ from ringhold.node.storage.replica_records import HEALTHY
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.placement import initial_topology
-from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState
+from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState
 
 SEEDS = ("a:2", "b:2")
 
@@ -67,6 +67,7 @@ def empty(name: str, expect: int) -> FormationState:
         partitions=8,
         replication_factor=3,
         seeds=hash_of_seeds(SEEDS),
+        feature_level_max=FEATURE_LEVEL,
     )
 
 

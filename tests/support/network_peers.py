@@ -36,6 +36,7 @@ from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
+from ringhold.ring.topology import FEATURE_LEVEL
 
 Kind = type[Frame] | type[RaftFrame] | type[Heartbeat]
 KINDS: tuple[Kind, ...] = (Frame, RaftFrame, Heartbeat)
@@ -174,6 +175,7 @@ async def start(
     transport = NetworkTransport(
         node_id=node_id,
         cluster_id=lambda: cluster_id,
+        stored_level=lambda: FEATURE_LEVEL,
         incarnations=incarnations,
         supervisor=supervisor,
         rng=random.Random(1),

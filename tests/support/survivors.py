@@ -1,6 +1,7 @@
 """Reports of surviving nodes, for tests of quorum recovery."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from support.ring_nodes import node_record
 
@@ -79,10 +80,11 @@ def report(node_id: str, known: Topology, *copies: ReplicaReport, cluster_id: st
         generation=3,
         topology=known,
         replicas=tuple(given[group] for group in sorted(given)),
+        has_modes=True,
     )
 
 
 def without(known: NodeReport, groups: Sequence[int]) -> NodeReport:
     """The report of a node that has lost some groups."""
     kept = tuple(each for each in known.replicas if each.group not in groups)
-    return NodeReport(known.node_id, known.name, known.cluster_id, known.engine, known.generation, known.topology, kept)
+    return replace(known, replicas=kept)

@@ -18,9 +18,8 @@ from ....gossip.ports import GossipRequestFailed, IncompatiblePeer
 from ....ring.node import NodeDescriptor, first_process_name
 from ...config import NodeConfig
 from ...datadir.directory import Identity, random_node_id
-from ...membership.bootstrap import FORMATION_ROUTE
 from ...membership.contact_failures import UNREACHABLE_ADVICE, unreachable_text
-from ...membership.formation import FormationState
+from ...membership.formation import FORMATION_ROUTE, FormationState
 from ...process.environment import node_settings
 from ...rebalance.hostnames import SAME_HOSTNAME_ADVICE, same_hostname_text
 from ...server.listeners import AddressUnavailable, bind

@@ -10,10 +10,11 @@ from support.gossip import member
 from ringhold.gossip.core.wire import WireError, decode, encode
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.membership.formation import FormationState, decide, decide_after_engine_loss
+from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 
 def state(node_id: str) -> FormationState:
-    return FormationState(member(node_id).node, "c", "", 0, 2, 8, 3, "0123456789abcdef")
+    return FormationState(member(node_id).node, "c", "", 0, 2, 8, 3, "0123456789abcdef", FEATURE_LEVEL)
 
 
 OWN = state("a")
@@ -21,10 +22,10 @@ OTHER = json.loads(encode(state("b")))
 
 
 async def pin_level(level: int) -> None:
-    assert level in (1, 2), "a node must be able to open its own data directory"
+    assert FEATURE_LEVEL_MIN <= level <= FEATURE_LEVEL, "a node must be able to open its own data directory"
 
 
-LEVELS = FeatureLevels(node_id="a", level_max=2, pin_level=pin_level, transport=None)
+LEVELS = FeatureLevels(node_id="a", level_max=FEATURE_LEVEL, pin_level=pin_level, transport=None)
 
 
 def check(data: bytes) -> None:

@@ -28,6 +28,7 @@ from ringhold.node.peers.raft_exchange import RaftExchange
 from ringhold.node.peers.transport import PeerAddress, PeerHandlers
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.ring.topology import FEATURE_LEVEL
 
 OWN, PEER = "b", "a"
 """The node with the lower id opens the streams."""
@@ -97,6 +98,7 @@ async def check(data: bytes) -> None:
         transport = NetworkTransport(
             node_id=OWN,
             cluster_id=lambda: "c1",
+            stored_level=lambda: FEATURE_LEVEL,
             incarnations=incarnations,
             supervisor=supervisor,
             rng=Random(1),

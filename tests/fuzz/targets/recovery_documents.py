@@ -10,7 +10,7 @@ from ringhold.node.quorum_recovery.plans import GroupPlan, GroupVerdict, Recover
 from ringhold.node.quorum_recovery.reports import NodeReport
 
 REPLICA = copy("abc")
-REPORT = NodeReport("a", "name-a", "old-id", "sqlite", 1, topology("abc"), (REPLICA,))
+REPORT = NodeReport("a", "name-a", "old-id", "sqlite", 1, topology("abc"), (REPLICA,), has_modes=True)
 GROUP = GroupPlan(1, GroupVerdict.UNCERTAIN, members("a"), ("a",), best_node="a", replicas={"a": REPLICA})
 PLAN = RecoveryPlan("old-id", topology("abc"), (GROUP,), {"a": "0"}, ("b",))
 SAMPLES = tuple((type(each), json.loads(encode_document(each))) for each in (REPORT, PLAN))

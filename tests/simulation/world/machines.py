@@ -22,6 +22,7 @@ from ringhold.node.datadir.verification import EngineLoss, find_engine_loss, rea
 from ringhold.node.membership.identity_conflict import IdentityConflict
 from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.peers.transport import Transport
@@ -323,7 +324,7 @@ class Machine:
         engine = SequencedEngine(self.engine, self.mark)
 
         def transport(
-            cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
+            store: TopologyStore, incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
         ) -> Transport:
             return SimulatedTransport(
                 environment.peer_network,
@@ -331,7 +332,7 @@ class Machine:
                 self.name,
                 self.grpc_address,
                 self.node_id,
-                cluster_id,
+                lambda: store.cluster_id,
                 incarnations,
                 supervisor,
             )

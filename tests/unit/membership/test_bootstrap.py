@@ -20,8 +20,9 @@ from ringhold.gossip.core.member import Member, MemberState
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import OtherCluster
-from ringhold.node.membership.bootstrap import FORMATION_ROUTE, REQUEST_FIRST, TOPOLOGY_ROUTE, Bootstrap
+from ringhold.node.membership.bootstrap import Bootstrap
 from ringhold.node.membership.contact_failures import ContactFailures
+from ringhold.node.membership.formation import FORMATION_ROUTE, REQUEST_FIRST, TOPOLOGY_ROUTE
 from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
 from ringhold.node.own_records.topology_store import ForeignTopology, TopologyStore
 from ringhold.node.runtime.clock import LoopClock

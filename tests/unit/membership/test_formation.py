@@ -16,6 +16,7 @@ from ringhold.node.membership.formation import (
     hash_of_seeds,
 )
 from ringhold.ring.node import NodeDescriptor
+from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 SEEDS = ("a:2", "b:2", "c:2")
 
@@ -30,6 +31,7 @@ def empty(name: str) -> FormationState:
         partitions=64,
         replication_factor=3,
         seeds=hash_of_seeds(SEEDS),
+        feature_level_max=FEATURE_LEVEL,
     )
 
 
@@ -136,12 +138,23 @@ def test_malformed_states_are_rejected(body: bytes) -> None:
 
 def test_the_processes_of_a_machine_count_once() -> None:
     """One machine with three processes creates no cluster. Three machines create it with all their processes."""
-    first = replace(A, processes=3, feature_level_max=3)
+    first = replace(A, processes=3)
     further = {name: replace(empty(name), bootstrap_expect=0) for name in ("a~2", "a~3")}
     assert isinstance(decide(first, "a:2", {"a:2": first, **further}), WaitForCluster)
-    founders = {"a:2": first, "b:2": replace(B, feature_level_max=3), "c:2": replace(C, feature_level_max=3)}
+    founders = {"a:2": first, "b:2": B, "c:2": C}
     assert decide(first, "a:2", founders) == WaitForCluster(
         "processes of the founding machines have not answered yet: a~2, a~3"
     )
     assert decide(first, "a:2", founders | further) == CreateCluster([*founders.values(), *further.values()])
-    assert decide(first, "a:2", {**ALL, "a:2": first, **further}) == CreateCluster([first, B, C])  # earlier releases
+
+
+def test_founders_need_the_minimum_level() -> None:
+    oldest, too_old = (replace(B, feature_level_max=FEATURE_LEVEL_MIN - less) for less in (0, 1))
+    assert decide(A, "a:2", ALL | {"b:2": oldest}) == CreateCluster([A, oldest, C])
+    refusal = WaitForCluster("these nodes run a release that is too old, and need this one: b")
+    assert decide(A, "a:2", ALL | {"b:2": too_old}) == refusal
+
+
+def test_a_node_joins_through_an_upgraded_member_rather_than_one_that_is_cut_off() -> None:
+    upgraded = replace(C, cluster_id="c1", epoch=4)
+    assert decide(A, "a:2", {"b:2": replace(upgraded, feature_level_max=5), "c:2": upgraded}) == JoinCluster("c:2")

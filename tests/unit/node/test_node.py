@@ -1,7 +1,6 @@
 """Starts and stops nodes over fakes: a stop at any moment ends cleanly and leaves no task running."""
 
 import asyncio
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any
@@ -23,6 +22,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.gossip.ports import RequestHandler
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.node import NodeParts, RunningNode
+from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.peers.transport import Transport
@@ -56,7 +56,7 @@ class World:
             self.logged.append(event)
 
         def transport(
-            cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
+            store: TopologyStore, incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
         ) -> Transport:
             return RecordingTransport()
 

@@ -11,7 +11,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Gr
 from ringhold.node.quorum_recovery.application import stage_plan
 from ringhold.node.quorum_recovery.inspection import groups_with_replicas, inspect_replica
 from ringhold.node.quorum_recovery.modes import set_mode
-from ringhold.node.quorum_recovery.planning import plan_recovery
+from ringhold.node.quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ringhold.node.quorum_recovery.reports import NodeReport
 from ringhold.node.quorum_recovery.verdicts import summarize
 from ringhold.node.statemachine.backup_commands import encode_backup_command
@@ -83,14 +83,15 @@ def test_partitions_bring_back_the_position_of_a_standby(of_system, positions):
     assert (mode.position, mode.brief_position) == positions
 
 
-@pytest.mark.parametrize(
-    ("options", "warning"),
-    [({"level": 3}, "take writes until you run `ringhold backup freeze`"), ({"has_modes": False}, "inspect all nodes")],
-)
-def test_the_plan_warns_where_an_earlier_release_would_diverge(options, warning):
-    engine, plan = recovered((NORMAL, FROZEN), (2, 2, 1), **options)
-    assert not load_state(engine, 2).recovered_modes
-    assert warning in " ".join(summarize(plan))
+def test_the_mode_is_recovered_at_any_stored_level():
+    engine, plan = recovered((NORMAL, FROZEN), (2, 2, 1), level=3)
+    assert [each.mode.kind for each in load_state(engine, 2).recovered_modes] == [FROZEN]
+    assert "stays frozen" in " ".join(summarize(plan))
+
+
+def test_a_report_without_modes_is_refused():
+    with pytest.raises(RecoveryRefused, match="inspect all nodes with this one"):
+        recovered((NORMAL, FROZEN), (2, 2, 1), has_modes=False)
 
 
 def test_a_replica_that_has_not_run_between_two_recoveries_adopts_both_modes():

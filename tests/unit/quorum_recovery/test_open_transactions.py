@@ -1,7 +1,6 @@
 """A recovery says what it does to transactions and unique indexes, and the new cluster settles the open ones."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 from support.gate import Gate
@@ -56,7 +55,7 @@ def plan_for(cluster: SmallCluster, survivors: str, *, restart_empty: bool) -> R
     for node in survivors:
         engine = cluster.nodes[node].engine
         replicas = tuple(inspect_replica(engine, group) for group in groups_with_replicas(engine))
-        report = NodeReport(node, node, "c1", "memory", 1, cluster.topology, replicas)
+        report = NodeReport(node, node, "c1", "memory", 1, cluster.topology, replicas, has_modes=True)
         reports.append(decode_document(NodeReport, encode_document(report)))
     return plan_recovery(reports, "c2", restart_empty=restart_empty)
 
@@ -93,14 +92,10 @@ async def test_the_new_cluster_settles_what_was_open(step, counter, survivors, c
 
 @virtual_time
 async def test_the_plan_names_unique_indexes_and_locks_that_stay() -> None:
-    """Below feature level 2 there are neither."""
     plan = plan_for(await stopped_in_a_transfer("decide", "prepared_parts", is_unique=True), "ac", restart_empty=False)
     text = " ".join(summarize(plan))
     assert "without a copy: 1. Their keys stay locked until it restarts empty" in text
     assert "accept duplicates: by_e. Run `ringhold index rebuild NAME` for each" in text
-    without_rebuilds = replace(plan, topology=replace(plan.topology, feature_level=2))
-    assert "by_e. Drop each and create it again" in " ".join(explain_transactions(without_rebuilds))
-    assert list(explain_transactions(replace(plan, topology=replace(plan.topology, feature_level=1)))) == []
 
 
 @virtual_time

@@ -40,7 +40,16 @@ def known_topology() -> Topology:
 
 def plan_for(nodes: GroupsCluster, survivors: list[str]) -> RecoveryPlan:
     reports = [
-        NodeReport(n, n, CLUSTER, "memory", 1, known_topology(), (inspect_replica(nodes.engine_of_crashed(n), GROUP),))
+        NodeReport(
+            n,
+            n,
+            CLUSTER,
+            "memory",
+            1,
+            known_topology(),
+            (inspect_replica(nodes.engine_of_crashed(n), GROUP),),
+            has_modes=True,
+        )
         for n in survivors
     ]
     return plan_recovery(reports, "new-id", restart_empty=False)

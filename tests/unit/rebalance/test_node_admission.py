@@ -30,7 +30,7 @@ from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.statemachine.topology import TopologyStateMachine, TopologyWritten, encode_change
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.placement import initial_topology
-from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
+from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState, Topology
 
 
 @dataclass
@@ -64,10 +64,20 @@ class SoleVoter:
         return CollectedPlacements(topology, placements)
 
 
+class CurrentReleases:
+    """The members exist only in gossip. tests/simulation/test_upgrades.py asks and pins whole nodes."""
+
+    async def supported(self, nodes) -> dict[str, int]:
+        return {node.id: FEATURE_LEVEL for node in nodes}
+
+    async def pin(self, nodes, level: int) -> set[str]:
+        return {node.id for node in nodes}
+
+
 @asynccontextmanager
 async def leader() -> AsyncIterator[Leader]:
     engine = MemoryEngine()
-    topology = initial_topology("c", "c1", 8, 1, node_records(1), feature_level=1)
+    topology = initial_topology("c", "c1", 8, 1, node_records(1))
     node_id = topology.nodes[0].id
     store = TopologyStore(node_id=node_id, engine=engine, publish=ignore)
     await store.adopt(topology)
@@ -96,7 +106,7 @@ async def leader() -> AsyncIterator[Leader]:
     )
     admission = NodeAdmission(
         topology_changes=topology_changes,
-        feature_levels=None,  # at level 1 no node is asked
+        feature_levels=CurrentReleases(),
         placement_collector=SoleVoter(node_id),
         members=lambda: tuple(members),
         clock=LoopClock(),

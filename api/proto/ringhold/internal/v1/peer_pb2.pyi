@@ -258,7 +258,7 @@ class RaftMessage(_message.Message):
     def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ..., clock_reading: _Optional[bytes] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "prefers_websocket")
+    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "prefers_websocket", "feature_level_min")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -269,6 +269,7 @@ class Hello(_message.Message):
     REPORTED_POSITION_FIELD_NUMBER: _ClassVar[int]
     EARLIER_START_FIELD_NUMBER: _ClassVar[int]
     PREFERS_WEBSOCKET_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_MIN_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
     generation: int
@@ -279,7 +280,8 @@ class Hello(_message.Message):
     reported_position: ReportedPosition
     earlier_start: EarlierStart
     prefers_websocket: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ..., prefers_websocket: bool = ...) -> None: ...
+    feature_level_min: int
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ..., prefers_websocket: bool = ..., feature_level_min: _Optional[int] = ...) -> None: ...
 
 class EarlierStart(_message.Message):
     __slots__ = ("generation", "nonce", "last_batch")

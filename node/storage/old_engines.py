@@ -1,6 +1,7 @@
-"""Reads the engines of format 1 without changing their files, which the earlier release must still be able to use.
+"""Reads the engine of an earlier release without changing its files, which that release must still be able to use.
 
-The engines of node/storage would recover, checkpoint and convert the files when they open them.
+The ordinary engines would recover, checkpoint and convert the files when they open them. From format 3 on, SQLite keeps
+large values in another table, which is not read here.
 """
 
 import sqlite3
@@ -11,16 +12,16 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from ...api.limits import MIB
-from ..storage.checksums import Damaged
-from ..storage.engine import Row
-from ..storage.opening import rocksdb_missing
+from .checksums import Damaged
+from .engine import Row
+from .opening import rocksdb_missing
 
 OPEN_FILES_MAX = 32
 """The most open files of each RocksDB. The engines of all nodes are open at the same time."""
 
 
 class OldEngine(Protocol):
-    """Read access to an engine of format 1. Both methods raise Damaged if the files can't be read."""
+    """Read access to an engine. Both methods raise Damaged if the files can't be read."""
 
     def get(self, key: bytes) -> bytes | None:
         """The value under `key`, None if there is none."""
