@@ -233,9 +233,9 @@ test-long: installed ## The rest of CI: the site, more seeds of the simulator, a
 	cat build/site.log build/seeds.log; exit $$status
 
 NEEDS_ALL_CORES := tests/cluster/membership/test_large_cluster.py
-# A release runs all exhaustive tests of these files, because it promises upgrades from every earlier release.
+# A release runs all exhaustive tests of these files, because it promises to open what any release stored.
 # `make upgrade-crashes` runs the one that is left out.
-UPGRADE_TESTS := tests/cluster/upgrades/test_rolling_upgrade.py tests/cluster/upgrades/test_upgrade_from_level_2.py \
+UPGRADE_TESTS := tests/cluster/upgrades/test_rolling_upgrade.py \
 	$(filter-out %/test_upgrade_crashes.py,$(sort $(wildcard tests/releases/test_*.py)))
 LOST_DISKS_TESTS := tests/cluster/disks/test_lost_disks.py
 # Hosts x nodes on each.
@@ -392,6 +392,7 @@ lost-disks-test: installed ## Follow the runbook after every combination of lost
 release-fixtures: installed ## Let the earlier releases write the data directories that tests/releases/fixtures lacks.
 	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters
 	cd tests && ../$(CHECKS)/python -m releases.local_directory
+	cd tests && ../$(CHECKS)/python -m releases.unfinished_work
 
 .PHONY: sim
 sim: installed ## The simulator over the first SEEDS seeds, or over new ones for a time (make sim MINUTES=60).

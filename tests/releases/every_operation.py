@@ -1,8 +1,7 @@
 """Tries each operation that the imported `ringhold` has, and checks its effect.
 
-`python every_operation.py ENDPOINT LEVEL` prints the outcomes as JSON. It also runs with the libraries of the releases,
-so it uses only public names. LEVEL is the highest feature level that the library knows, and 0 for release
-0.1.0 with storage format 1.
+`python every_operation.py ENDPOINT` prints the outcomes as JSON. It also runs with the libraries of the releases, so it
+uses only public names.
 """
 
 import asyncio
@@ -20,10 +19,6 @@ VALUE = b'{"n":1}'
 @dataclass
 class Thing:
     n: int
-
-
-def admin(client):
-    return getattr(client, "admin", client)
 
 
 def keys(matches):
@@ -50,7 +45,7 @@ def batch(client, *operations):
 
 
 def resolved(client, key):
-    anchor = admin(client).topology().partitions[admin(client).explain(key).partition].log_time_ms
+    anchor = client.admin.topology().partitions[client.admin.explain(key).partition].log_time_ms
     client.set(key, "new", request_id=key.encode()[-16:], anchor=anchor)
     return "APPLIED" in repr(client.resolve(request_id=key.encode()[-16:], anchor=anchor, key=key))
 
@@ -86,17 +81,17 @@ def side_by_side(key, **options):
 
 
 def with_role(client, role):
-    admin(client).change_access(role)
-    roles = admin(client).list_access().roles
-    admin(client).change_access(r.DeleteRole(role.name))
+    client.admin.change_access(role)
+    roles = client.admin.list_access().roles
+    client.admin.change_access(r.DeleteRole(role.name))
     return role in roles
 
 
 def with_user(client, _key):
-    with r.Client(sys.argv[1], token=admin(client).create_user("root", roles=["admin"])) as root:
-        admin(root).create_token("root")
-        seen = root.whoami().user, len(admin(root).list_access().tokens)
-        admin(root).change_access(r.DeleteAllUsers())
+    with r.Client(sys.argv[1], token=client.admin.create_user("root", roles=["admin"])) as root:
+        root.admin.create_token("root")
+        seen = root.whoami().user, len(root.admin.list_access().tokens)
+        root.admin.change_access(r.DeleteAllUsers())
     return seen == ("root", 2)
 
 
@@ -121,7 +116,7 @@ def spread(key):
     return [f"{key}/{number}" for number in range(20)]
 
 
-LEVEL_0 = {
+OPERATIONS = {
     "get": lambda c, k: c.get(k).value == VALUE and raises(r.KeyNotFound, c.get, "absent"),
     "stale": lambda c, k: c.get(k, consistency="stale").value == VALUE,
     "set": lambda c, k: c.set(k, "new") == c.get(k).version,
@@ -132,15 +127,13 @@ LEVEL_0 = {
     "braces": lambda c, k: all(batch(c, *(r.Set("{tag}" + each, "") for each in spread(k)))),
     "async": lambda _, k: side_by_side(k),
     "resolve": resolved,
-    "status": lambda c, _: admin(c).status().cluster_id == admin(c).topology().cluster_id,
-    "plan": lambda c, _: len(admin(c).plan(add=1).loads) == 2,
-    "cordon": lambda c, _: admin(c).cordon("node-1").epoch < admin(c).uncordon("node-1").epoch,
+    "status": lambda c, _: c.admin.status().cluster_id == c.admin.topology().cluster_id,
+    "plan": lambda c, _: len(c.admin.plan(add=1).loads) == 2,
+    "cordon": lambda c, _: c.admin.cordon("node-1").epoch < c.admin.uncordon("node-1").epoch,
     "keep": lambda c, _: (c.keep if hasattr(c, "keep") else c.recommission)("node-1").epoch,
-    "decommission": lambda c, _: raises(r.ChangeRefused, admin(c).decommission, "node-1"),
-    "remove": lambda c, _: raises(r.ChangeRefused, admin(c).remove_node, "node-1"),
-    "factor": lambda c, _: admin(c).set_replication_factor(3).epoch,
-}
-LEVEL_1 = {
+    "decommission": lambda c, _: raises(r.ChangeRefused, c.admin.decommission, "node-1"),
+    "remove": lambda c, _: raises(r.ChangeRefused, c.admin.remove_node, "node-1"),
+    "factor": lambda c, _: c.admin.set_replication_factor(3).epoch,
     "if_absent": lambda c, k: raises(r.ConditionNotMet, c.set, k, "new", if_absent=True),
     "if_present": lambda c, k: raises(r.ConditionNotMet, c.set, k + "2", "new", if_present=True),
     "if_version": lambda c, k: raises(r.ConditionNotMet, c.delete, k, if_version=10**9),
@@ -171,11 +164,9 @@ LEVEL_1 = {
     "counter": lambda c, k: c.counter(k + "2").add(2) == 2,
     "rate_limiter": lambda c, k: [c.rate_limiter(k + "2", 1, 999).acquire(0) for _ in "12"] == [True, False],
     "views": lambda c, k: c.namespace("").with_codec("json").get(k).value == c.mapping(codec="json")[k],
-    "recommission": lambda c, _: admin(c).recommission("node-1").epoch,
+    "recommission": lambda c, _: c.admin.recommission("node-1").epoch,
     "role": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.READ, b"a"),))),
     "user": with_user,
-}
-LEVEL_2 = {
     "keep_ttl": lambda c, k: c.set(k, VALUE, ttl=999) and c.set(k, "new", keep_ttl=True) and c.get(k).ttl_s,
     "increment_ttl": lambda c, k: c.increment(k + "2", ttl=999) and c.get(k + "2").ttl_s,
     "update": lambda c, k: c.update(k, lambda _: b"new") and c.get(k).value == b"new",
@@ -201,8 +192,6 @@ LEVEL_2 = {
     "right": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.BACKUP),))),
     "limits": lambda c, _: with_role(c, r.Role("some", (), 100)),
     "backup": in_instant,
-}
-LEVEL_3 = {
     "filtered_find": lambda c, k: keys(c.find(k, "x", filter={"n": 2})) == [],
     "filtered_scan": lambda c, k: list(c.scan(prefix=k, filter={"n": 2})) == [],
     "filtered_count": lambda c, k: c.count(prefix=k, filter={"n": 2}) == 0,
@@ -214,7 +203,6 @@ LEVEL_3 = {
     "rebuild": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and c.rebuild_index(k + "2").rules == 2,
     "cancel": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and not c.cancel_rebuild(k + "2"),
 }
-LEVELS = [LEVEL_0, LEVEL_1, LEVEL_2, LEVEL_3]
 """Each operation gets a client and the key of a record with VALUE. That has the entry "x" in an index of this name."""
 
 
@@ -227,6 +215,5 @@ def outcome_of(client, key, operation):
 
 
 if __name__ == "__main__":
-    known = {name: each for level in LEVELS[: int(sys.argv[2]) + 1] for name, each in level.items()}
-    with r.Client(sys.argv[1], **{"timeout" if int(sys.argv[2]) else "timeout_s": 60}) as shared:
-        print(json.dumps({name: outcome_of(shared, f"op-{name}-", each) for name, each in known.items()}))
+    with r.Client(sys.argv[1], timeout=60) as shared:
+        print(json.dumps({name: outcome_of(shared, f"op-{name}-", each) for name, each in OPERATIONS.items()}))

@@ -124,15 +124,10 @@ def retrying_clients(gateways, python_client_names, check_python_clients):
         yield lambda: gateways.wait_for_repeats([STUBS, *python_client_names], WRITES_BETWEEN, check)
 
 
-def raise_the_level(cluster, gateways, python_client_names, wait_for_repeats):
-    """One write of each client is applied before the level is raised, and repeated after a crash."""
-    assert feature_level(cluster) < FEATURE_LEVEL
-    finish_the_upgrade(cluster, gateways, python_client_names, wait_for_repeats)
-
-
 def finish_the_upgrade(cluster, gateways, python_client_names, wait_for_repeats):
     """Runs `cluster upgrade` between a write of each client and its repeat, and then kills a node."""
     wait_for_repeats()
+    assert feature_level(cluster) < FEATURE_LEVEL
     with gateways.withholding([STUBS, *python_client_names]) as applied_at:
         run_command(cluster, "cluster", "upgrade")
         assert feature_level(cluster) == FEATURE_LEVEL

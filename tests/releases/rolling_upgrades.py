@@ -1,11 +1,9 @@
-"""The steps of a rolling upgrade under load, in which each new feature is right or refused (P14)."""
+"""The steps of a rolling upgrade under load (P14)."""
 
 import sys
 from pathlib import Path
 
 from support.nodes import run_ringhold
-
-from ringhold import Client, InvalidRequest, Unsupported
 
 
 def load_program(release):
@@ -30,19 +28,3 @@ def run_command(cluster, *arguments):
     assert ended.returncode == 0, ended.stdout + ended.stderr
     cluster.wait_for_load()
     return ended.stdout
-
-
-def refused_features(nodes, features):
-    """The features that are refused through any of the nodes. Each is a call and its result, which must be right."""
-    refused = set()
-    for node in nodes:
-        with Client(node.grpc, timeout=60) as client:
-            for name, (call, right) in features.items():
-                try:
-                    result = call(client.with_codec("json"))
-                except (Unsupported, InvalidRequest) as error:
-                    print(f"{name} through {node.name}: {error}")
-                    refused.add(name)
-                else:
-                    assert result == right, (name, node.name, result)
-    return refused

@@ -1,9 +1,17 @@
-"""Backups and restore points cross an upgrade in both directions (P14)."""
+"""Backups and restore points cross an upgrade, and a rollback to the releases that roll (P14)."""
 
 import pytest
-from support.backups import assert_same_records, fill, index_contents
+from support.backups import assert_same_records, index_contents
 from support.nodes import node_processes, run_ringhold, running_nodes
-from support.releases import RELEASE_0_4, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
+from support.releases import (
+    RELEASE_0_4,
+    RELEASE_0_7,
+    RELEASE_0_8,
+    RELEASE_0_9,
+    RELEASE_0_10,
+    RELEASE_0_11,
+    ROLLING_RELEASES,
+)
 from support.standby_pair import KEY, moment
 
 from ringhold import Client
@@ -23,6 +31,11 @@ client = Client(sys.argv[1], timeout=60)
 destination = backup.BackupDestination(sys.argv[2], backup.BackupKey(bytes(32)))
 """
 ARCHIVE = """
+client.create_index("by_age", prefix="user/", fields=["age"])
+client.create_index("by_email", prefix="user/", fields=["email"], unique=True)
+for number in range(12):
+    client.set(f"user/{number:06}", '{"age": %d, "email": "%d"}' % (number % 5, number), {"tag": str(number % 2)})
+client.set("session", b"\\xff", ttl=3_600)
 events = backup.BackupEvents()
 archiver = Archiver(client=client, destination=destination, options=backup.FollowOptions(), events=events)
 archiver.store_point()
@@ -62,21 +75,21 @@ def assert_has(client, contents, *, with_versions):
         pytest.param(RELEASE_0_7, marks=pytest.mark.exhaustive, id="0.7.0"),
         pytest.param(RELEASE_0_8, marks=pytest.mark.exhaustive, id="0.8.0"),
         pytest.param(RELEASE_0_9, marks=pytest.mark.exhaustive, id="0.9.0"),
-        pytest.param(RELEASE_0_10, id="0.10.0"),
+        pytest.param(RELEASE_0_10, marks=pytest.mark.exhaustive, id="0.10.0"),
+        pytest.param(RELEASE_0_11, id="0.11.0"),
     ],
 )
 def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(release, tmp_path):
-    """A new cluster of the release restores the increment that this version adds before `cluster upgrade`."""
+    """A new cluster at level 8 restores the increment that this version adds before `cluster upgrade`."""
     destination = backup.BackupDestination(tmp_path / "backups", KEY)
     with running_nodes([old_node(release, tmp_path / "upgraded")]) as (node,), Client(node.grpc, timeout=60) as client:
-        fill(client, 12)
         run_old(release, ARCHIVE, node, destination)
-        old_point, at_old_point = next(iter(newest_points(destination))), contents_of(client)
 
         assert node.terminate() == 0
         node.release = None
         node.start()
         node.wait_until_ready()
+        old_point, at_old_point = next(iter(newest_points(destination))), contents_of(client)
         client.set("user/at the old level", '{"age": 71}')
         backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
         at_old_level = contents_of(client)
@@ -95,6 +108,7 @@ def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(releas
             assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
             assert_has(client, contents, with_versions=False)
 
-    with running_nodes([old_node(release, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
-        run_old(release, RESTORE, node, destination)
+    back = release if release in ROLLING_RELEASES.values() else RELEASE_0_11
+    with running_nodes([old_node(back, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
+        run_old(back, RESTORE, node, destination)
         assert_has(client, at_old_level, with_versions=True)

@@ -1,4 +1,4 @@
-"""Real nodes copy replicas from and to release 0.3.0 (P14), and over a connection that breaks (P22)."""
+"""Real nodes copy replicas from and to earlier releases (P14), and over a connection that breaks (P22)."""
 
 import asyncio
 import re
@@ -11,7 +11,7 @@ import pytest
 from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, restart_with_seeds, running_nodes, wait_until
 from support.relay import relay_to
-from support.releases import RELEASE_0_3, RELEASE_0_4, RELEASE_0_8, RELEASE_0_10
+from support.releases import RELEASE_0_9, RELEASE_0_11
 
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
@@ -76,14 +76,10 @@ def check_copy(source, target, records):
 @pytest.mark.parametrize(
     "releases",
     [
-        pytest.param((RELEASE_0_10, None), id="from"),
-        pytest.param((None, RELEASE_0_10), id="to", marks=pytest.mark.exhaustive),
-        pytest.param((RELEASE_0_8, None), id="from-format-8", marks=pytest.mark.exhaustive),
-        pytest.param((None, RELEASE_0_8), id="to-format-8", marks=pytest.mark.exhaustive),
-        pytest.param((RELEASE_0_3, None), id="from-format-4", marks=pytest.mark.exhaustive),
-        pytest.param((None, RELEASE_0_3), id="to-format-4", marks=pytest.mark.exhaustive),
-        pytest.param((RELEASE_0_4, None), id="from-format-5", marks=pytest.mark.exhaustive),
-        pytest.param((None, RELEASE_0_4), id="to-format-5", marks=pytest.mark.exhaustive),
+        pytest.param((RELEASE_0_11, None), id="from"),
+        pytest.param((None, RELEASE_0_11), id="to", marks=pytest.mark.exhaustive),
+        pytest.param((RELEASE_0_9, None), id="from-oldest", marks=pytest.mark.exhaustive),
+        pytest.param((None, RELEASE_0_9), id="to-oldest", marks=pytest.mark.exhaustive),
     ],
 )
 def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
@@ -123,13 +119,13 @@ async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("releases", [(RELEASE_0_4, None), (None, RELEASE_0_4)], ids=["from", "to"])
-def test_a_release_without_table_files_gets_and_sends_rows(tmp_path, releases):
+@pytest.mark.parametrize("releases", [(RELEASE_0_9, None), (None, RELEASE_0_9)], ids=["from", "to"])
+def test_table_files_pass_between_the_releases(tmp_path, releases):
     """The replica is large enough for tables, and both nodes run RocksDB."""
     source, target = source_and_target(tmp_path)
     for node in (source, target):
         node.arguments += ["--engine", "rocksdb"]
-    found_with(RELEASE_0_4, source)
+    found_with(RELEASE_0_9, source)
     source.release, target.release = releases
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
@@ -141,11 +137,10 @@ def test_a_release_without_table_files_gets_and_sends_rows(tmp_path, releases):
 
 @pytest.mark.exhaustive
 def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
-    """Tables are also sent below feature level 5, so release 0.4.0 must read them."""
     source, target = source_and_target(tmp_path)
     for node in (source, target):
         node.arguments += ["--engine", "rocksdb", "--log-format", "json"]
-    found_with(RELEASE_0_4, source)
+    found_with(RELEASE_0_9, source)
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=34) as records:
             restart_with_seeds(source, target)
@@ -153,7 +148,7 @@ def test_a_node_that_has_ingested_table_files_can_roll_back(tmp_path):
             wait_for_copy(target)
         assert target.terminate() == 0
         assert re.search(r'"tables": ?[1-9]', target.output), target.output
-        target.release = RELEASE_0_4
+        target.release = RELEASE_0_9
         target.start()
         target.wait_until_ready()
         check_copy(source, target, records)

@@ -5,7 +5,7 @@ import json
 
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
+from support.releases import ROLLING_RELEASES
 
 from ringhold import AsyncClient, Client, Set
 
@@ -24,7 +24,7 @@ async def top_and_count(endpoint, number):
         return top, await client.query(wanted, prefix="r/", allow_scan=True).count()
 
 
-@pytest.mark.parametrize("release", [RELEASE_0_8, RELEASE_0_9, RELEASE_0_10], ids=["0.8.0", "0.9.0", "0.10.0"])
+@pytest.mark.parametrize("release", ROLLING_RELEASES.values(), ids=ROLLING_RELEASES)
 def test_concurrent_sorts_and_counts_through_both_releases(release, tmp_path):
     old, _ = nodes = node_processes(tmp_path, 2, ["--partitions", "4"])
     old.release = release

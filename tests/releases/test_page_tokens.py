@@ -7,9 +7,9 @@ from itertools import cycle
 import grpc
 import pytest
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
+from support.releases import ROLLING_RELEASES
 
-from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
+from ringhold import Client, RaiseFeatureLevel, Set
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
 
 pytestmark = pytest.mark.exhaustive
@@ -93,11 +93,7 @@ def upgrade(node):
     node.wait_until_ready()
 
 
-@pytest.mark.parametrize(
-    "release",
-    [RELEASE_0_3, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10],
-    ids=["0.3.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
-)
+@pytest.mark.parametrize("release", ROLLING_RELEASES.values(), ids=ROLLING_RELEASES)
 def test_tokens_pass_between_the_releases(release, tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.environment = new.environment = LIMITS
@@ -112,9 +108,6 @@ def test_tokens_pass_between_the_releases(release, tmp_path):
         for node in nodes:
             with Client([node.grpc], timeout=60) as own:
                 assert len(list(own.query(**CRITERIA, page_size=3))) == RECORDS
-                if release == RELEASE_0_3:
-                    with pytest.raises(Unsupported):
-                        own.query(**CRITERIA).delete()
 
         watch_token = token_of_watch(release, old)
         client.delete("watched")

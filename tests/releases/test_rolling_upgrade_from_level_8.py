@@ -1,4 +1,4 @@
-"""The rolling upgrades from 0.9.0 and 0.10.0, while all clients repeat applied writes with their IDs (P3, P14)."""
+"""The rolling upgrades from 0.9.0 to 0.11.0, while all clients repeat applied writes with their IDs (P3, P14)."""
 
 import pytest
 from releases.losing_gateways import losing_gateways
@@ -16,16 +16,17 @@ from releases.retried_writes import (
 )
 from releases.rolling_upgrades import replace_nodes
 from support.changing_cluster import changing_cluster
-from support.releases import RELEASE_0_9, RELEASE_0_10
+from support.releases import ROLLING_RELEASES
 
 from ringhold import __version__
 
 pytestmark = pytest.mark.long
 
-RELEASES = {"0.9.0": RELEASE_0_9, "0.10.0": RELEASE_0_10}
 LEVEL = 8
 
-each_version = pytest.mark.parametrize("version", [pytest.param("0.9.0", marks=pytest.mark.exhaustive), "0.10.0"])
+each_version = pytest.mark.parametrize(
+    "version", [*(pytest.param(each, marks=pytest.mark.exhaustive) for each in ("0.9.0", "0.10.0")), "0.11.0"]
+)
 
 
 def upgrade_with_a_rollback(cluster):
@@ -39,8 +40,8 @@ def upgrade_with_a_rollback(cluster):
     [(upgrade_each_node, 0), pytest.param(upgrade_with_a_rollback, 3, marks=pytest.mark.exhaustive)],
 )
 def test_no_write_is_lost_or_applied_twice(version, restarts, nodes_back, tmp_path):
-    """No call fails either, and `cluster upgrade` keeps the feature level, so all nodes can go back after it."""
-    release = RELEASES[version]
+    """No call fails either, while the nodes go forward and back, and `cluster upgrade` then raises the level."""
+    release = ROLLING_RELEASES[version]
     # The gateways tell clients apart by version, so the earlier one joins only once this one has a version of its own.
     clients = {version: release, __version__: None}
     with (
@@ -60,15 +61,15 @@ def test_no_write_is_lost_or_applied_twice(version, restarts, nodes_back, tmp_pa
                 assert counters(cluster.nodes[0]) == {stored}
                 check_early_ids(cluster.nodes)
                 stored = 2
+            for following in (release, None):
+                for node in cluster.nodes[:nodes_back]:
+                    node.release = following
+                    cluster.restart(node)
+                    wait_for_repeats()
             finish_the_upgrade(cluster, gateways, clients, wait_for_repeats)
-            for node in cluster.nodes[:nodes_back]:
-                node.release = release
-                cluster.restart(node)
-                wait_for_repeats()
-        assert feature_level(cluster) == LEVEL
         check_after_the_upgrade(cluster, gateways)
 
 
 @each_version
 def test_a_node_can_go_back(version, tmp_path):
-    check_that_a_node_can_go_back(RELEASES[version], tmp_path)
+    check_that_a_node_can_go_back(ROLLING_RELEASES[version], tmp_path)

@@ -13,6 +13,8 @@ from releases.stopped_clusters import (
     FIXTURE_HOST,
     FIXTURE_NAMES,
     StoppedCluster,
+    run_command,
+    stored_level,
     unpack_cluster,
     write_cluster,
 )
@@ -31,10 +33,11 @@ from support.releases import (
     RELEASE_0_8,
     RELEASE_0_9,
     RELEASE_0_10,
+    RELEASE_0_11,
 )
 
 from ringhold import DecommissionNode, DuplicateValue, RequestOutcome, RingholdError, SetReplicationFactor
-from ringhold.ring.topology import FEATURE_LEVEL
+from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 MONTH_S = 30 * 24 * 3600
 
@@ -92,7 +95,7 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 @SOURCES
 @pytest.mark.parametrize(
-    ("release", "stored_level", "engine"),
+    ("release", "old_level", "engine"),
     [
         # CI opens each format, and the directories of the previous release on both engines.
         stored(RELEASE_0_2, 2, "rocksdb", pytest.mark.exhaustive),
@@ -111,21 +114,23 @@ def test_format_2_is_served(source, engine, tmp_path):
         stored(RELEASE_0_8, 7, "sqlite", pytest.mark.exhaustive),
         stored(RELEASE_0_9, 8, "rocksdb", pytest.mark.exhaustive),
         stored(RELEASE_0_9, 8, "sqlite", pytest.mark.exhaustive),
-        stored(RELEASE_0_10, 8, "rocksdb"),
-        stored(RELEASE_0_10, 8, "sqlite", pytest.mark.long),
+        stored(RELEASE_0_10, 8, "rocksdb", pytest.mark.exhaustive),
+        stored(RELEASE_0_10, 8, "sqlite", pytest.mark.exhaustive),
+        stored(RELEASE_0_11, 8, "rocksdb"),
+        stored(RELEASE_0_11, 8, "sqlite", pytest.mark.long),
     ],
 )
-def test_later_formats_are_served_before_and_after_the_level_is_raised(release, stored_level, source, engine, tmp_path):
+def test_later_formats_are_served_before_and_after_the_level_is_raised(release, old_level, source, engine, tmp_path):
     """Declared indexes keep their entries and claims, a scrub agrees with them, and no request is applied again."""
     cluster = source(tmp_path, release, engine)
     assert cluster.has_log_tails()
-    nodes, token = cluster.nodes(3), tmp_path / "token"
-    token.write_text(cluster.notes["tokens"]["root"])
+    nodes = cluster.nodes(3)
     with running_nodes(nodes), cluster.client(nodes) as client:
-        for level in sorted({stored_level, FEATURE_LEVEL}):
+        for level in (FEATURE_LEVEL_MIN, FEATURE_LEVEL):
             assert client.admin.status().feature_level == level
+            wait_until(lambda level=level: stored_level(nodes[0]) == level, "the level is stored")
             # Log time stood still in the fixture, so no outcome has expired.
-            if release in (RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10):
+            if "numbers" in cluster.notes:
                 repeated = increment_with_ids(client, nodes[0].grpc, cluster.notes["tokens"]["root"])
                 assert repeated == cluster.notes["numbers"] == [1] * 16
             cluster.assert_is_served(nodes)
@@ -133,15 +138,13 @@ def test_later_formats_are_served_before_and_after_the_level_is_raised(release, 
             with pytest.raises(DuplicateValue) as refusal:
                 client.set("member/new", '{"email": "m1"}')
             assert refusal.value.other_key == b"member/0"
-            if stored_level >= 3:
+            if old_level >= 3:
                 assert client.count_matches("adults") == 4
                 assert [(each.prefix, each.bytes_max) for each in client.admin.quotas()] == [(b"member/", 1_000_000)]
-            if stored_level >= 4:
+            if old_level >= 4:
                 assert client.count_matches("second_tag", "b") == 6
-            for command in (["scrub", "--all"], ["cluster", "upgrade"]):
-                done = run_ringhold(*command, "--endpoints", nodes[0].grpc, "--token-file", str(token))
-                assert done.returncode == 0, done.stdout + done.stderr
-                assert level < FEATURE_LEVEL or "not fully compared" not in done.stdout
+            assert "not fully compared" not in run_command(cluster, nodes, "scrub", "--all")
+            run_command(cluster, nodes, "cluster", "upgrade")
 
 
 @pytest.mark.long

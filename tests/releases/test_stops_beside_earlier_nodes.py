@@ -1,21 +1,17 @@
-"""A node with `--on-sigterm wait` among nodes of an earlier release, which report nothing about their own stops."""
+"""A node with `--on-sigterm wait` among nodes of an earlier release."""
 
 import signal
 
 import pytest
 from support.nodes import FEW_PARTITIONS, node_processes, run_ringhold, running_nodes, wait_until
-from support.releases import RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10
+from support.releases import ROLLING_RELEASES
 
 from ringhold import Client
 
 pytestmark = pytest.mark.exhaustive
 
 
-@pytest.mark.parametrize(
-    "release",
-    [RELEASE_0_1, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10],
-    ids=["0.1.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0"],
-)
+@pytest.mark.parametrize("release", ROLLING_RELEASES.values(), ids=ROLLING_RELEASES)
 def test_earlier_nodes_count_while_they_run(tmp_path, release):
     """The node stops at once beside two of them, and waits while one is stopped."""
     staying, away, new = nodes = node_processes(tmp_path, 3, FEW_PARTITIONS)
@@ -28,7 +24,7 @@ def test_earlier_nodes_count_while_they_run(tmp_path, release):
 
     with running_nodes(nodes), Client(staying.grpc) as client:
         assert new.terminate() == 0
-        since = len(new.output)  # from 0.8.0 on, a stop in a cluster that has not yet settled can log its cost
+        since = len(new.output)  # a stop in a cluster that has not yet settled can log its cost
         new.release, new.environment = None, {"RINGHOLD_ON_SIGTERM": "wait"}
         start_the_new_node()
         assert new.terminate() == 0

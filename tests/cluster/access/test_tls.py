@@ -22,7 +22,7 @@ import pytest
 from support.node_certificates import certificates
 from support.nodes import FEW_PARTITIONS, NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
-from support.releases import RELEASE_0_2
+from support.releases import RELEASE_0_9
 
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.cli.app import main
@@ -258,12 +258,11 @@ def test_pem_files_as_windows_saves_them(three_with_tls: Sequence[NodeProcess], 
 @pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_nodes_of_the_earlier_release_take_part(tmp_path: Path) -> None:
-    """They get requests and heartbeats over gRPC, while two upgraded nodes use WebSockets with each other."""
     created = certificates(tmp_path / "certs", "node-1", "node-2", "node-3", users=("alice",))
     nodes = node_processes(tmp_path, 3, ["--tls-client-auth", "--partitions", "8"])
     for node in nodes:
         node.certificates = created
-        node.release = RELEASE_0_2
+        node.release = RELEASE_0_9
     with running_nodes(nodes):
         for upgraded in nodes[:2]:
             assert upgraded.terminate() == 0

@@ -266,20 +266,17 @@ def test_processes_say_that_their_supervisor_has_ended(tmp_path: Path) -> None:
 
 
 @pytest.mark.exhaustive
-def test_the_directory_of_the_last_release_grows(tmp_path: Path) -> None:
-    """With TLS only after the upgrade of the cluster, because earlier nodes would refuse the shared certificate."""
+def test_the_directory_of_an_old_release_grows(tmp_path: Path) -> None:
+    """Also with TLS, whose shared certificate the release that wrote the directory would have refused."""
     (a,) = machines(tmp_path, "a", 2)
     a.certificates = certificates(tmp_path / "tls", "a")
     old = replace(a, release=RELEASE_0_2, environment={})
     with Client(a.grpc, tls=Tls(ca_file=a.certificates / "ca.crt")) as client:
         with running_nodes([old]):
-            client.set("key", "value")
-        with running_nodes([a]):
-            wait_until(lambda: "processes_waiting" in a.output, "the second process is held back")
-            assert (pids_of(a, 2), a.http_status("/health/caught-up")) == ([], 503)
             tls = ("--tls-ca-file", str(a.certificates / "ca.crt"))
-            upgraded = run_ringhold("cluster", "upgrade", "--endpoints", a.grpc, *tls)
-            assert upgraded.returncode == 0, upgraded.stderr
+            written = RELEASE_0_2.python("-P", "-m", "ringhold", "set", "key", "value", "--endpoints", a.grpc, *tls)
+            assert written.returncode == 0, written.stderr
+        with running_nodes([a]):
             wait_for_members(client, ["a", "a~2"])
             assert client.get("key").value == b"value"
 

@@ -11,7 +11,8 @@ from support.releases import RELEASE_0_5
 
 from ringhold import Client, InvalidRequest, RingholdWarning, Set
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.directory import FORMAT, read_identity
+from ringhold.node.datadir.directory import FORMAT, format_of_level, read_identity
+from ringhold.ring.topology import FEATURE_LEVEL_MIN
 
 
 @pytest.fixture
@@ -74,12 +75,12 @@ def test_the_command_in_a_warning_works(run) -> None:
 
 @pytest.mark.exhaustive
 def test_commands_reach_a_closed_directory_and_upgrade_it_only_on_request(run, tmp_path: Path) -> None:
-    """The application may still have the earlier release."""
+    """The application may still have 0.11.0."""
     unpack(fixture_path(RELEASE_0_5), tmp_path / "old")
     run("export all.jsonl --local old")
     run("backup create backups --local old")
     run("scrub --local old")
-    assert read_identity(tmp_path / "old").format == 6
+    assert read_identity(tmp_path / "old").format == format_of_level(FEATURE_LEVEL_MIN)
     run("cluster upgrade --local old")
     assert read_identity(tmp_path / "old").format == FORMAT
     run("import all.jsonl --local imported")

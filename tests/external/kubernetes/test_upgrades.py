@@ -5,7 +5,7 @@ from external.kubernetes.images import build_release
 from external.kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
 from external.kubernetes.places import REPOSITORY
 from external.kubernetes.reader import SMALL_AND_QUICK, assert_refuses_strangers
-from support.releases import RELEASE_0_2, RELEASE_0_8, RELEASE_0_11
+from support.releases import RELEASE_0_9, RELEASE_0_11
 
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -77,13 +77,7 @@ def test_a_cluster_with_users_needs_no_new_secret(new_namespace):
 
 
 @pytest.mark.full_dose
-def test_upgrade_from_the_last_feature_level(new_namespace, image):
-    store = install(new_namespace("last-level"), RELEASE_0_8)
-    assert store.versions_and_level() == ({"0.8.0"}, 7)
-    check_upgrade(store, image)
-
-
-def test_upgrade_that_skips_a_release(new_namespace, image):
-    store = install(new_namespace("skipping"), RELEASE_0_2)
-    assert store.versions_and_level() == ({"0.2.0"}, 2)
+def test_upgrade_from_the_oldest_release_that_rolls(new_namespace, image):
+    store = install(new_namespace("skipping"), RELEASE_0_9)
+    assert store.versions_and_level() == ({"0.9.0"}, 8)
     check_upgrade(store, image)

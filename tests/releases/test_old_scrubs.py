@@ -1,17 +1,17 @@
-"""An unfinished background scrub goes through an upgrade from 0.4.0, a crash, a rollback and a second upgrade."""
+"""A background scrub that 0.4.0 has left unfinished goes on after a full stop."""
 
 import re
 import sqlite3
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing
 
 import pytest
 from support.memory_engine import MemoryEngine
-from support.nodes import metrics_of, node_processes, run_ringhold, running_nodes, wait_until
-from support.releases import RELEASE_0_4
+from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.releases import RELEASE_0_4, RELEASE_0_11
 from support.scrubbing import steps_of
 
-from ringhold import Client, Set
+from ringhold import Client
 from ringhold.node.scrub.group_checks import check_group
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord
 from ringhold.node.scrub.sweep import Sweep
@@ -30,12 +30,23 @@ runpy.run_module("ringhold", run_name="__main__")
 """
 
 
-@contextmanager
+FILL = """
+client.create_index("a", prefix="k", fields=["a"])
+for first in range(0, 2_000, 200):
+    client.batch([Set(f"k{each:04}", b'{"a":%300d}' % each) for each in range(first, first + 200)])
+"""
+
+
 def scrubbing(node, release, bytes_per_s=50_000):
     node.release = release
     node.environment = {"RINGHOLD_SCRUB_BYTES_PER_S": str(bytes_per_s)}
-    with running_nodes([node]), Client([node.grpc], timeout=60) as client:
-        yield client
+    return running_nodes([node])
+
+
+def run_old(node, program):
+    connect = f"from ringhold import Client, Set\nclient = Client({node.grpc!r}, timeout=60)\n"
+    ended = RELEASE_0_4.python("-P", "-c", connect + program)
+    assert ended.returncode == 0, ended.stderr
 
 
 def scrub_metric(node, name):
@@ -58,19 +69,22 @@ def rows_of(node):
     return copy
 
 
-def test_stored_sums_are_exact_after_a_crash_and_unused_after_a_rollback(tmp_path):
+@pytest.fixture
+def node(tmp_path):
+    """A stopped node of 0.4.0 whose scrub is amid its records."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--engine", "sqlite"])
     node.command_prefix = [sys.executable, "-c", WITHOUT_FIRST_DELAY]
-    with scrubbing(node, RELEASE_0_4, 0) as client:
-        client.create_index("a", prefix="k", fields=["a"])
-        for first in range(0, 2_000, 200):
-            client.batch([Set(f"k{each:04}", b'{"a":%300d}' % each) for each in range(first, first + 200)])
+    with scrubbing(node, RELEASE_0_4, 0):
+        run_old(node, FILL)
     with scrubbing(node, RELEASE_0_4):
         wait_for_some_records(node)
         assert node.terminate() == 0
     assert ScrubRecord.decode(rows_of(node).get(SCRUB_KEY)).background.position.rest.start > row_key(1, b"k")
+    return node
 
-    with scrubbing(node, None) as client:
+
+def test_its_stored_sums_are_exact_after_a_crash(node):
+    with scrubbing(node, None), Client(node.grpc, timeout=60) as client:
         wait_for_some_records(node)
         client.create_index("b", prefix="k", fields=["a", "b"])
         client.drop_index("a")
@@ -82,9 +96,16 @@ def test_stored_sums_are_exact_after_a_crash_and_unused_after_a_rollback(tmp_pat
     for step in steps_of(check_group, rows, sweep):
         assert [*step.findings, *sweep.miscounts, *sweep.searched_buckets] == []
 
-    with scrubbing(node, RELEASE_0_4) as client:
-        assert client.delete_range(prefix="k002") == 10
-        assert run_ringhold("scrub", "--endpoints", node.grpc).returncode == 0
+
+def test_sums_from_before_a_rollback_are_not_used(node):
+    """0.11.0 has stored them, and 0.4.0 has then changed the records without them."""
+    with scrubbing(node, RELEASE_0_11):
+        wait_for_some_records(node)
+        assert node.terminate() == 0
+    rows = rows_of(node)
+    assert Sweep.decode(rows.get(SWEEP_KEY)).count > 0
+    with scrubbing(node, RELEASE_0_4):
+        run_old(node, 'assert client.delete_range(prefix="k002") == 10')
         assert node.terminate() == 0
     assert rows_of(node).get(SWEEP_KEY) == rows.get(SWEEP_KEY)
     behind_cursor = row_key(1, b"k0000")
