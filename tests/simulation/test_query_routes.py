@@ -346,7 +346,7 @@ async def test_a_lookup_outlasts_the_leader_of_its_claim():
 
 @virtual_time
 async def test_a_scan_of_a_hash_tag_asks_one_partition():
-    """Keys that only begin like the tag are elsewhere. A count goes on with a token for any partition."""
+    """Keys that only begin like the tag are elsewhere."""
     async with cluster() as made:
         keys = sorted([b"o/{a}", b"o/{a}1", b"o/{a}2{b}", b"o/{ab}1", b"o/{a", b"o/{b}1", b"o/{}{a}1", b"o/{}{a}2"])
         await store(node := made.node(0), dict.fromkeys(keys, 1))
