@@ -10,19 +10,20 @@ from math import inf
 
 from ...api.errors import Overloaded, Unavailable
 from ...ring.topology import Topology
-from ..statemachine.history import Terms, terms_in
+from ..statemachine.history import History, Terms, terms_in
 from ..statemachine.operations import Command
 from ..statemachine.records import RecordStateMachine
 from .pending import AnchorOutOfRange, Applied, NotLeader
 from .proposals import Proposals
 from .replicas import ReplicaSet
 
-IDLE_INTERVAL_S = 0.5
-"""How often the histories are checked while none needs a step. Otherwise the node takes one step at each tick."""
+INTERVAL_S = 0.25
+"""How often the histories are checked, and the pause between two steps while clients write. Lowering it frees space
+sooner, and takes more time from clients. An idle node takes a step at every tick."""
 
 
 class HistorySweeper:
-    """Proposes one step at a time, for the partition that has waited longest."""
+    """Frees space by one step at a time, in the partition that has waited longest."""
 
     def __init__(self, *, replica_set: ReplicaSet, proposals: Proposals) -> None:
         self._replica_set = replica_set
@@ -31,43 +32,48 @@ class HistorySweeper:
         self._due_at = -inf
         self.has_backlog = False
         """Whether the last check found a history that needs a step. The node must then tick at its full rate."""
-        self._is_sweeping = False
+        self._pending_steps = 0
         self._swept_at: dict[int, float] = {}
 
     def adopt(self, topology: Topology) -> None:
         self._terms, self._due_at = terms_in(topology), -inf
 
-    def tick(self, now: float) -> None:
-        if self._terms is None or self._is_sweeping or now < self._due_at:
+    def tick(self, now: float, pending_commands: int) -> None:
+        """Propose a step if one is needed and due. `pending_commands` are the node's."""
+        hurries = self.has_backlog and not pending_commands
+        if self._terms is None or self._pending_steps or (now < self._due_at and not hurries):
             return
+        self._due_at = now + INTERVAL_S
         due = self._needing_steps(self._terms, now)
         self.has_backlog = bool(due)
         if not due:
-            self._due_at = now + IDLE_INTERVAL_S
             return
-        group = min(due, key=lambda each: self._swept_at.get(each, -inf))
-        self._swept_at[group] = now
-        with suppress(NotLeader, Overloaded, Unavailable, AnchorOutOfRange):  # a later tick tries again
-            self._propose(group, self._terms, now)
+        # More time or room must reach all partitions at once, before they evict what it is meant to keep.
+        terms = self._terms
+        raised = [group for group, history in due.items() if history.is_raised_by(terms)]
+        for group in raised or [min(due, key=lambda each: self._swept_at.get(each, -inf))]:
+            self._swept_at[group] = now
+            with suppress(NotLeader, Overloaded, Unavailable, AnchorOutOfRange):  # a later tick tries again
+                self._propose(group, terms, now)
 
-    def _needing_steps(self, terms: Terms, now: float) -> list[int]:
+    def _needing_steps(self, terms: Terms, now: float) -> dict[int, History]:
         replicas = self._replica_set.replicas
-        return [
-            group
+        return {
+            group: machine.history
             for group, machine in self._replica_set.state_machines.items()
             if (machine.state.history_until_ms or machine.state.history_dropped_changes)
             and isinstance(machine, RecordStateMachine)
             and replicas[group].is_leader
             and machine.history.needs_step(terms, replicas[group].log_time_ms(now))
-        ]
+        }
 
     def _propose(self, group: int, terms: Terms, now: float) -> None:
         log_time_ms = self._replica_set.replicas[group].log_time_ms(now)
         command = Command(b"history/step/%d" % log_time_ms, log_time_ms, terms.operation(is_watched=False))
         outcome = self._proposals.propose(group, command.encode(), log_time_ms)
-        self._is_sweeping = True
+        self._pending_steps += 1
         outcome.add_done_callback(self._end_step)
 
     def _end_step(self, outcome: "asyncio.Future[Applied]") -> None:
-        self._is_sweeping = False
+        self._pending_steps -= 1
         outcome.exception()  # the leadership may be lost: then the next leader goes on

@@ -338,7 +338,7 @@ class Replication:
             self._expiry.tick(now, self.admission.pending_commands)
             self.log_clocks.tick(now)
             self.instant_sweeper.tick(now)
-            self.history_sweeper.tick(now)
+            self.history_sweeper.tick(now, self.admission.pending_commands)
             self._outcome_sweeper.tick(now, self.admission.pending_commands)
             self._tick_transactions(now)
             self._tick_congestion(now - due_at, now)

@@ -204,6 +204,12 @@ class History:
             return False
         return (state.history_kept_ms, state.history_bytes_max) != (terms.kept_ms, self._target(terms, log_time_ms))
 
+    def is_raised_by(self, terms: Terms) -> bool:
+        """Whether these terms are new to it, and have more time or more room."""
+        state = self._state
+        is_more = terms.kept_ms > state.history_kept_ms or terms.bytes_max > state.history_bytes_max
+        return bool(state.history_until_ms) and terms.epoch > state.history_epoch and is_more
+
     def _target(self, terms: Terms, log_time_ms: int) -> int:
         """The limit that the steps lead to. An unwanted history returns to the default size even if nobody writes."""
         is_wanted = log_time_ms < self._state.history_until_ms

@@ -1,6 +1,7 @@
 """A consumer that is away for a day, and a history whose settings change. The leaders skip most of the time."""
 
 from collections.abc import Awaitable, Callable
+from math import inf
 
 import pytest
 from simulation.checkers.stored_state import check_group, compare_replicas, rows_of_kind
@@ -11,6 +12,7 @@ from support.virtual_time import pass_time
 from ringhold.api.errors import Compacted, Unsupported
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.statemachine import history
 from ringhold.node.statemachine.operations import OUTCOME_SWEEP
 from ringhold.node.storage.keyspace import Kind
@@ -42,6 +44,7 @@ class Billing:
         request = kv_pb2.BatchRequest(operations=[{"set": {"key": key, "value": b"1"}} for key in keys])
         deadline = self.cluster.machine(self.cluster.survivor).clock.now() + 20
         response = await self.cluster.run_on(self.cluster.survivor, lambda node: node.gateway.batch(request, deadline))
+        assert not [each.error for each in response.results if each.HasField("error")]
         self.written += [(key, result.set.version) for key, result in zip(keys, response.results, strict=True)]
 
     async def consume(self) -> list[tuple[bytes, int]]:
@@ -67,10 +70,12 @@ class Billing:
 
     async def skip(self, seconds: int) -> None:
         await pass_time(3)  # until the preferred leaders lead
-        for machine in self.cluster.machines:
-            if machine.is_ready:
-                machine.process.run(skip_log_time, machine.node, seconds)
+        running = [machine for machine in self.cluster.machines if machine.is_ready]
+        for machine in running:
+            machine.process.run(skip_log_time, machine.node, seconds)
         await pass_time(1)
+        for machine in running:  # a gateway would ask for the log times by itself if its own clock had advanced too
+            await self.cluster.run_on(machine.name, lambda node: node.administration.status.topology(inf))
 
     async def check_replicas(self) -> int:
         """Returns how many changes one replica of each partition stores."""
@@ -112,7 +117,7 @@ def test_a_consumer_that_is_away_for_a_day_gets_every_change_once() -> None:
             if event == "join":
                 await cluster.join()
             elif event == "decommission":
-                await cluster.change(decommission="n3")
+                assert await cluster.simulator.membership.change_topology(ClusterOperation(decommission="n3"))
             else:
                 cluster.kill(event)
                 await billing.write(40)

@@ -100,6 +100,6 @@ def run(scenario: Callable[[HealingCluster], Awaitable[None]], founders: int) ->
         with checking_invariants() as checker:
             simulator = Simulator(0, checker, founders)
             await scenario(HealingCluster(simulator))
-            assert simulator.history.violations == []
+            assert simulator.history.violations == [], simulator.history.violations
 
     simulate(live())
