@@ -159,7 +159,9 @@ EVERYWHERE = [
     Ban(r"\bissue \d", "state the reason in place"),
     Ban(r"\bNotImplementedError\b", "a Protocol for a contract; no stubs"),
     Ban(
-        r"\bimport_module\(|\b__import__\(", "import statements", (*LAZY_NAMES, "tests/test_tidy.py", "tests/surface/")
+        r"\bimport_module\(|\b__import__\(",
+        "import statements",
+        (*LAZY_NAMES, "api/cli/program.py", "tests/test_tidy.py", "tests/surface/"),
     ),
 ]
 IN_PRODUCT = [

@@ -135,7 +135,7 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
 
 @dataclass(frozen=True, slots=True)
 class ArchivedAccess(AccessRules):
-    """The access rules with the `quotas`, which are None if unknown. Only here does 0.3.0 ignore a new field."""
+    """The access rules with the `quotas`, which are None if unknown."""
 
     quotas: tuple[Quota, ...] | None = None
     has_moved_quotas: bool = False

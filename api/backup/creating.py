@@ -364,7 +364,7 @@ def indexes_at(begun: BeginInstantResponse) -> tuple[ArchivedIndex, ...]:
 def access_at(begun: BeginInstantResponse) -> ArchivedAccess:
     rules = AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations))
     quotas = tuple(Quota(each.prefix, each.bytes_max) for each in begun.quotas.entries)
-    return ArchivedAccess(rules.users, rules.roles, rules.tokens, quotas=quotas if begun.HasField("quotas") else None)
+    return ArchivedAccess(rules.users, rules.roles, rules.tokens, quotas=quotas)
 
 
 class BackupWriter:

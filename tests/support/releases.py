@@ -82,3 +82,20 @@ RELEASE_0_11 = Release("08d75e8d")
 
 ROLLING_RELEASES = {"0.9.0": RELEASE_0_9, "0.10.0": RELEASE_0_10, "0.11.0": RELEASE_0_11}
 """The releases whose nodes and clients work beside this one, by version. Of the others, only the data opens."""
+
+NAMING_ITS_RELEASE = """
+from ringhold.__main__ import run
+from ringhold.api.client._core.routing import Routing
+
+def initialize(self, *arguments, original=Routing.__init__, **options):
+    original(self, *arguments, **options)
+    self.metadata = (*self.metadata, ("ringhold-client-release", "0.2.0"))
+
+Routing.__init__ = initialize
+run()
+"""
+
+
+def backup_command_of_0_2(*arguments: str) -> "subprocess.CompletedProcess[str]":
+    """Make backups as 0.2.0 has stored them. Today's nodes refuse its command, unless it names its release."""
+    return RELEASE_0_2.python("-P", "-c", NAMING_ITS_RELEASE, "backup", *arguments)

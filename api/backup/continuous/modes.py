@@ -32,7 +32,7 @@ class WholePoint(msgspec.Struct, frozen=True):
     indexes_digest: bytes
     unready: tuple[str, ...]
     has_quotas: bool = False
-    """Whether the standby has the source's quotas. A node or a command of version 0.3.0 prevents that."""
+    """Whether the standby has the source's quotas. The restore points of version 0.3.0 have none."""
 
 
 class CopiedAccess(msgspec.Struct, frozen=True):

@@ -33,7 +33,7 @@ from ..errors import BackupDamaged
 OWN_FILE = re.compile(rf"({SERIES_HEAD}|{POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
 
 MERGED_CHUNK = 999_999_999
-"""The number of the change file with the net effect of a series up to its point. Version 0.3.0 prunes it too."""
+"""The number of the change file with the net effect of a series up to its point."""
 
 
 class PointId(NamedTuple):

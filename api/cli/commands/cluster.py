@@ -69,8 +69,7 @@ def show_health(
         time.sleep(HEALTH_POLL_INTERVAL_S)
     if status.health not in HEALTH_EXIT_CODES:
         raise UsageError(
-            "the node that answered runs another release and does not report health in a way that this command knows: "
-            "upgrade the older of the two"
+            "the node that answered runs a later release, whose health this command does not know: upgrade the command"
         )
     options.show(health_view(status))
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])

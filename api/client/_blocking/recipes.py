@@ -211,7 +211,7 @@ class Waiter:
     """One acquisition in the queue of a lock. Its ticket is a number, above those before it, and a random ID.
 
     The queue is one record next to the lock, with the tickets in order. It only decides who tries next: the lock's own
-    record provides the exclusion, also against clients of earlier releases, which know no queue.
+    record provides the exclusion.
 
     Only the first waiter renews the queue. If it fails, the whole queue expires, and the remaining waiters enter their
     tickets again in the same order. So any number of failed waiters delay the lock by one TTL of the queue.

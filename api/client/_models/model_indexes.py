@@ -294,7 +294,7 @@ class ModelIndex:
         self.model = model
 
     def fields_under(self, rules: int) -> tuple[str, ...]:
-        """The field definitions under `rules`. The first rules use those of 0.2.0, whose clients accept no others."""
+        """The field definitions under `rules`. The first rules have them as 0.2.0 stored them."""
         if self.definition.descending:
             return self.definition.field_texts
         return tuple(str(each.written if rules == FIRST_RULES else each.stored) for each in self.fields.values())

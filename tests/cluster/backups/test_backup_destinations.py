@@ -7,7 +7,7 @@ from support.backup_steps import after_step
 from support.backups import handmade_backup
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
-from support.releases import RELEASE_0_2
+from support.releases import backup_command_of_0_2
 
 from ringhold import Client, Set
 from ringhold.api.backup import BackupDestination, list_backups
@@ -39,7 +39,7 @@ def output(ended):
 
 
 def by_release(*arguments):
-    done = RELEASE_0_2.python("-m", "ringhold", "backup", *map(str, arguments), "-o", "json")
+    done = backup_command_of_0_2(*map(str, arguments), "-o", "json")
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)
 

@@ -15,7 +15,7 @@ from support import standby_pair
 from support.backups import TTL_S, assert_same_records, entries_in_hex, fill, flip_bit
 from support.command_line import runner_for
 from support.nodes import metrics_of, wait_until
-from support.releases import RELEASE_0_2
+from support.releases import backup_command_of_0_2
 from support.standby_pair import KEY, Pair, apply_half, moment, one_node
 from support.transcripts import check_commands, check_transcript
 
@@ -675,15 +675,14 @@ def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(
 
 @pytest.mark.exhaustive
 def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
-    """A schedule may still have the old command. A damaged backup is no base either."""
+    """A schedule may have run the old command until the upgrade. A damaged backup is no base either."""
     pair.destination = backup.BackupDestination(pair.folder)
     pair.restart_archiver()
     base = pair.point().base
     damaged = backup.create_backup(pair.source, pair.destination)
     flip_bit(next((pair.folder / damaged.id).glob("*.chunk")))
     for _ in range(2):
-        create = "-P", "-m", "ringhold", "backup", "create", str(pair.folder), "--endpoints", pair.nodes[0].grpc
-        assert RELEASE_0_2.python(*create).returncode == 0
+        assert backup_command_of_0_2("create", str(pair.folder), "--endpoints", pair.nodes[0].grpc).returncode == 0
     backup.remove_backups(pair.destination, backup.prunable_backups(pair.destination))
     first, _ = backup.list_backups(pair.destination)
     assert first.id == base

@@ -360,21 +360,6 @@ def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
 
 
 @pytest.mark.exhaustive
-def test_version_0_3_promotes_a_standby_of_this_one(pair):
-    """It reads the position, and files with quotas."""
-    pair.destination = backup.BackupDestination(pair.folder)
-    pair.restart_archiver()
-    pair.source.admin.set_quota("a", 1)
-    pair.copy()
-    pair.source.set("last", "write")
-    pair.point()
-    for command, *flags in (["verify"], ["promote", "--endpoints", pair.nodes[1].grpc]):
-        done = RELEASE_0_3.python("-P", "-m", "ringhold", "backup", command, str(pair.folder), *flags)
-        assert done.returncode == 0, done.stderr
-    pair.assert_equal()
-
-
-@pytest.mark.exhaustive
 def test_going_back_keeps_the_quotas_that_version_0_3_has_not_moved(pair):
     old, new = pair.source, pair.target
     pair.destination = backup.BackupDestination(pair.folder)

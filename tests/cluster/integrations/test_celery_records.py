@@ -150,7 +150,7 @@ def test_a_chord_runs_again_after_it_has_expired(app, ringhold_client):
 
 
 def test_a_chord_of_0_2_0_goes_on(app, ringhold_client):
-    """Its results are renewed, and its state gets no field that a worker of 0.2.0 would fail on."""
+    """Its results are renewed."""
     ringhold_client.set(CHORD + "state", '{"size":3,"returned":1}', ttl=600)
     ringhold_client.set(CHORD + "part/0000000000/task-0", '["task-0", "SUCCESS", "old"]', ttl=600)
     first, second, last = tasks_of(app, 3)

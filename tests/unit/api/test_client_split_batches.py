@@ -162,7 +162,7 @@ def test_the_limits_of_nodes_decide_whether_to_cut_but_not_where(reported: Limit
 
 @pytest.mark.parametrize("anchor", [None, 5])
 def test_a_batch_with_an_id_stays_whole_just_below_the_size_limit(anchor: int | None) -> None:
-    """An earlier client may have sent it. Without an id, it is cut to leave room for anchors."""
+    """Without an id, it is cut to leave room for anchors."""
     operations: list[Operation] = [Set("k", bytes(2**20 - 40), anchor=anchor)] * 3
     (whole,) = long_batch(operations, b"id").chunks()
     assert whole.request_id == b"id"

@@ -5,8 +5,10 @@ import sys
 
 import pytest
 import typer
+from support.command_line import runner_for
 from support.fake_server import fake_cluster
 
+from ringhold.api.cli import program
 from ringhold.api.cli.plain_values import PlainValues
 from ringhold.node.cli.root import PROGRAM
 
@@ -50,6 +52,16 @@ def test_each_command_is_listed_with_its_module():
         app = PROGRAM.commands_in(module)
         groups = [each.typer_instance.info.name for each in app.registered_groups]
         assert {*(each.name for each in app.registered_commands), *groups} == set(names), module
+
+
+@pytest.mark.exhaustive
+def test_help_and_usage_errors_are_those_of_the_whole_parser(monkeypatch, capsysbinary):
+    ringhold = runner_for([], monkeypatch, capsysbinary)
+    names = list(PROGRAM.parser_for(None).commands)
+    lines = [line for name in names for line in ([name, "--help"], ["-o", "json", name, "--nothing"])]
+    alone = [ringhold(*line) for line in lines]
+    monkeypatch.setattr(program, "command_name", lambda _: None)
+    assert [ringhold(*line) for line in lines] == alone
 
 
 def commands_below(command):
