@@ -40,6 +40,8 @@ class CachedEngine:
         self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
+        self.purge_bytes = engine.purge_bytes
+        self.purge = engine.purge
         self._engine = engine
         self._bytes_max = bytes_max
         self._rows: OrderedDict[bytes, bytes] = OrderedDict()

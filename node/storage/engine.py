@@ -4,11 +4,11 @@ A node has one engine, which all groups share. One conformance suite tests every
 (tests/unit/storage/test_engine_conformance.py). docs/internals/formats.md describes what is stored.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 from pathlib import Path
-from typing import Protocol, TypeAlias
+from typing import NamedTuple, Protocol, TypeAlias
 
 from ..runtime.fatal import FatalError
 from .tables import Tables
@@ -36,6 +36,17 @@ class EngineDamaged(EngineFailed):
 
 class ViewClosed(Exception):
     """The view was closed by its user, or by the engine because it kept too many old versions: then open a new one."""
+
+
+class PurgeFailed(Exception):
+    """`Engine.purge` can't finish, usually for lack of space. The engine stays usable."""
+
+
+class PurgeStep(NamedTuple):
+    """How far `Engine.purge` has come, from 0 to 1. After a step that `is_waiting`, the next one should not hurry."""
+
+    share_done: float
+    is_waiting: bool = False
 
 
 @dataclass(slots=True)
@@ -222,6 +233,16 @@ class Engine(Reader, Protocol):
 
     async def maintain(self) -> bool:
         """Do one bounded step of background work. Changes no row. Returns whether more is left. Calls never overlap."""
+
+    def purge_bytes(self) -> int:
+        """Return the free disk space that `purge` needs."""
+
+    def purge(self) -> AsyncGenerator[PurgeStep, None]:
+        """Rewrite the files, so that none holds a key or a value that was deleted or overwritten before the first step.
+
+        Changes no row. Yields after each bounded step, so that the caller sets the pace, and ends when the result is
+        durable. It waits for the views that keep old rows. Purges never overlap. Raises PurgeFailed.
+        """
 
     def close(self) -> None:
         """Sync, then release all resources, including the lock on the directory. Further calls have no effect.

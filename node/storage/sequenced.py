@@ -90,6 +90,8 @@ class SequencedEngine:
         self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
+        self.purge_bytes = engine.purge_bytes
+        self.purge = engine.purge
         self._engine = engine
         self._store = store
         self._position = load_position(engine) or EnginePosition(store.position.engine_id, 0)

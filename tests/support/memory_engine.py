@@ -7,7 +7,7 @@ deterministic: the same calls with the same `rng` have the same result, so that 
 import asyncio
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from math import inf
 from pathlib import Path
 from random import Random
@@ -19,6 +19,7 @@ from ringhold.node.storage.engine import (
     EngineStats,
     FurtherKeys,
     KeyRange,
+    PurgeStep,
     Row,
     ViewClosed,
     WriteBatch,
@@ -280,6 +281,14 @@ class MemoryEngine:
     async def maintain(self) -> bool:
         self._failure.check()
         return False
+
+    def purge_bytes(self) -> int:
+        return 0
+
+    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+        """Only a crash could bring a deleted row back."""
+        yield PurgeStep(0.0)
+        await self.sync()
 
     def close(self) -> None:
         if self._failure.first is None:

@@ -20,11 +20,13 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import partial
 from math import inf
 from pathlib import Path
+from typing import TypeVar
 
 from rocksdict import Cache, Checkpoint
 from rocksdict import WriteBatch as NativeBatch
@@ -33,19 +35,40 @@ from ....api._internal.host.durability import make_directory, sync_directory, sy
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
 from ..directory_lock import DirectoryLock
-from ..engine import CompactionSpace, EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
+from ..engine import (
+    CompactionSpace,
+    EngineDamaged,
+    EngineFailed,
+    EngineStats,
+    FurtherKeys,
+    PurgeFailed,
+    PurgeStep,
+    Row,
+    WriteBatch,
+)
 from ..failure import StickyFailure
 from ..prefetch_threads import PrefetchThreads, disk_reads_of_thread
 from ..sync_thread import SyncThread
-from ..tables import Tables
+from ..tables import TableFailed, Tables
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
 from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
+from .purging import (
+    FILLER_KEY,
+    PurgingPass,
+    current_manifest,
+    drop_filler,
+    empty_info_logs,
+    outdated_files,
+    write_filler,
+)
 from .reclaiming import Reclaimer
 from .room import MEMTABLE_BYTES_MIN, CompactionRoom, number_of
 from .tables import CHECKPOINTS, TRANSFERS, RocksdbTables, delete_leftovers, try_ingest, unsorted_ingested_bytes
 from .views import RocksdbView, scan_forward
+
+Result = TypeVar("Result")
 
 LOCK_FILE = "engine.lock"
 FILES = "rows.rocksdb"
@@ -72,6 +95,7 @@ class RocksdbEngine:
         self._views: dict[RocksdbView, None] = {}  # oldest first
         self._gaps = Gaps()
         self._unchecked_bytes = 0
+        self._is_purging = False
         self._write_lock = threading.Lock()  # held while a batch is written and counted, and while the WAL is rotated
         self._syncs = SyncThread(self._flush, self._failure)
         self._background = ThreadPoolExecutor(1, thread_name_prefix="engine-files")  # for `maintain` and `checkpoint`
@@ -220,9 +244,53 @@ class RocksdbEngine:
             if self._room.needs_switch():
                 with self._write_lock:
                     self._check_room()
-            if not self._reclaimer.is_due():
+            if self._is_purging or not self._reclaimer.is_due():
                 return False
-        return await asyncio.get_running_loop().run_in_executor(self._background, self._reclaim)
+        return await self._in_background(self._reclaimer.step)
+
+    def purge_bytes(self) -> int:
+        with self._guard:
+            return self._room.needed_bytes()
+
+    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+        """See purging.py."""
+        self._is_purging = True
+        try:
+            garbage = self._garbage.bytes, self._garbage.short_lived_bytes
+            await self._in_background(self._reclaimer.abandon_pass)
+            old_views = set(self._views)
+            old_logs = await self._in_background(lambda: set((self._folder / FILES).glob("*.log")))
+            while not old_views.isdisjoint(self._views):
+                yield PurgeStep(0.0, is_waiting=True)
+            purging = await self._in_background(self._new_purging_pass)
+            while not purging.is_done:  # its first step flushes the memtable
+                has_worked = await self._in_background(purging.step)
+                yield PurgeStep(purging.share_done, is_waiting=not has_worked)
+            with self._write_lock, self._guard:
+                self._garbage.subtract(*garbage)
+            manifest = await self._in_background(lambda: current_manifest(self._folder / FILES))
+            while await self._in_background(lambda: current_manifest(self._folder / FILES)) == manifest:
+                await self._fill_manifest()
+                yield PurgeStep(1.0)
+            outdated = old_logs | await self._in_background(lambda: outdated_files(self._database))
+            while outdated := await self._in_background(partial(outdated_files, self._database, outdated)):
+                yield PurgeStep(1.0, is_waiting=True)
+            await self._in_background(lambda: empty_info_logs(self._folder / FILES))
+        finally:
+            self._is_purging = False
+
+    def _new_purging_pass(self) -> PurgingPass:
+        return PurgingPass(database=self._database, config=self._config, reclaimer=self._reclaimer, room=self._room)
+
+    async def _fill_manifest(self) -> None:
+        filler = await self._in_background(lambda: write_filler(self._folder))
+        try:
+            await self._ingest(FILLER_KEY, filler, lambda: None)
+        except TableFailed as error:
+            raise PurgeFailed(str(error)) from error
+        finally:
+            filler.unlink(missing_ok=True)
+        await self._in_background(lambda: drop_filler(self._database))
 
     def close(self) -> None:
         with self._opened:  # releases the resources in reverse order, even if the sync fails
@@ -284,10 +352,12 @@ class RocksdbEngine:
             with self._guard, ExpectedStatus("Shutdown in progress"):
                 self._database.close()
 
-    def _reclaim(self) -> bool:
-        """Take one step of reclaiming space. Runs in the background thread."""
-        with self._guard:
-            return self._reclaimer.step()
+    async def _in_background(self, work: Callable[[], Result]) -> Result:
+        def run() -> Result:
+            with self._guard:
+                return work()
+
+        return await asyncio.get_running_loop().run_in_executor(self._background, run)
 
     def _flush(self) -> None:
         """Sync the WAL, and flush the memtable if that is due. Runs in the sync thread."""

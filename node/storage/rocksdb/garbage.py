@@ -125,8 +125,9 @@ class GarbageEstimate:
             self.bytes += size
 
     def subtract(self, removed_bytes: int, short_lived_bytes: int) -> None:
-        self.short_lived_bytes -= short_lived_bytes
-        self.bytes -= removed_bytes
+        """Note what a pass has removed. A purge may begin during the last step of a pass, and count the same bytes."""
+        self.short_lived_bytes = max(0, self.short_lived_bytes - short_lived_bytes)
+        self.bytes = max(0, self.bytes - removed_bytes)
         self._save()
 
     def close(self) -> None:

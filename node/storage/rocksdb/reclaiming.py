@@ -81,6 +81,10 @@ class Reclaimer:
             return False
         return self._pass is not None or self._is_worthwhile(max(self._garbage.bytes, self._garbage.short_lived_bytes))
 
+    def abandon_pass(self) -> None:
+        """Forget the running pass, whose position may be the key of a deleted row. Not during a `step`."""
+        self._pass = None
+
     def _is_worthwhile(self, garbage_bytes: int) -> bool:
         stored_bytes = number_of(self._database, "live-sst-files-size")
         return garbage_bytes >= max(self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * stored_bytes)
@@ -94,7 +98,7 @@ class Reclaimer:
     def step(self) -> bool:
         """Compact the next tables of the pass. Blocks for seconds. Returns whether the next step can follow at once."""
         tables = self._database.live_files()
-        if self._is_busy() or not self._has_room(tables):
+        if self.is_busy() or not self._has_room(tables):
             self._waiting_since = self._clock.now()
             return False
         if self._pass is None:
@@ -118,7 +122,7 @@ class Reclaimer:
         options.set_bottommost_level_compaction(
             BottommostLevelCompaction.force_optimized() if is_old else BottommostLevelCompaction.skip()
         )
-        if not self._compact(start, end if last is None else last, options):
+        if not self.compact(start, end if last is None else last, options):
             self._waiting_since = self._clock.now()
             return False
         if last is not None:
@@ -132,7 +136,7 @@ class Reclaimer:
         self._pass = None
         return False
 
-    def _is_busy(self) -> bool:
+    def is_busy(self) -> bool:
         """Whether RocksDB is about to delay writes. A flush would then wait for compactions, holding the write lock."""
         unsorted_files = number_of(self._database, "num-files-at-level0")
         return not self._room.is_suspended and unsorted_files >= self._config.unsorted_files_max // 2 - 2
@@ -159,7 +163,7 @@ class Reclaimer:
         rows.status()
         return room >= len(block)
 
-    def _compact(self, start: bytes, last: bytes | None, options: CompactOptions) -> bool:
+    def compact(self, start: bytes, last: bytes | None, options: CompactOptions) -> bool:
         """Compact start <= key <= last. Returns whether that has succeeded.
 
         `compact_range` begins with a flush if the memtable has a key of the range, and a flush starts a new WAL file.

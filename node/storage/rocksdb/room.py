@@ -93,13 +93,13 @@ class CompactionRoom:
         return shutil.disk_usage(self._database.path()).free - SPARE_BYTES
 
     def is_enough(self) -> bool:
-        return self._needed_bytes() <= self.free_bytes()
+        return self.needed_bytes() <= self.free_bytes()
 
     def space(self) -> CompactionSpace:
         config = self._config
         usual = config.compaction_bytes + config.table_bytes + USUAL_MEMTABLES * config.write_buffer_bytes
         is_running = number_of(self._database, "num-running-compactions") > 0
-        needed, free = self._needed_bytes(), self.free_bytes()
+        needed, free = self.needed_bytes(), self.free_bytes()
         if is_running and needed > usual and free < AMPLE_FACTOR * needed:
             needed -= self._unfinished_bytes()
         missing = 0 if is_running else max(0, needed - free)
@@ -115,7 +115,7 @@ class CompactionRoom:
                         on_disk += file.stat().st_size
         return max(0, on_disk - number_of(self._database, "total-sst-files-size"))
 
-    def _needed_bytes(self) -> int:
+    def needed_bytes(self) -> int:
         """The space for any one compaction, even if it drops nothing, and for a flush beside it."""
         database, config = self._database, self._config
         unsorted = number_of(database, "num-files-at-level0") * config.write_buffer_bytes

@@ -8,24 +8,27 @@ import asyncio
 import errno
 import sqlite3
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from math import inf
 from pathlib import Path
+from typing import TypeVar
 
 from ....api._internal.host.durability import make_directory, sync_directory, sync_file
 from ..directory_lock import DirectoryLock
-from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
+from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, PurgeFailed, PurgeStep, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..prefetch_threads import PrefetchThreads, disk_reads_of_thread
 from ..sync_thread import SyncThread
 from ..tables import Tables
 from .file import SqliteFile, SqliteView
-from .maintenance import Maintenance
+from .maintenance import Maintenance, rewrite_bytes
 from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file
 from .settings import PAGE_BYTES, SqliteConfig, connect
 from .tables import changed_pages
+
+Result = TypeVar("Result")
 
 LOCK_FILE = "engine.lock"
 
@@ -47,6 +50,7 @@ class SqliteEngine:
         self._config = config or SqliteConfig()
         self._replaced: SqliteFile | None = None  # after a rewrite, until its last view is closed
         self._flush_lock = threading.Lock()
+        self._maintaining = asyncio.Lock()  # a purge takes all steps of the maintenance itself, at its own pace
         self._syncs = SyncThread(self._flush, StickyFailure())  # each file has its own failure
         with ExitStack() as opened:
             opened.callback(DirectoryLock(path, LOCK_FILE).release)
@@ -131,6 +135,32 @@ class SqliteEngine:
             self._file.separates_large_values = True
 
     async def maintain(self) -> bool:
+        async with self._maintaining:
+            return await self._take_step()
+
+    def purge_bytes(self) -> int:
+        return rewrite_bytes(self._used_bytes())
+
+    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+        """Rewrite the file. Nothing else is certain: SQLite leaves old bytes in free pages, and within used ones."""
+        async with self._maintaining:
+            while self._replaced is not None:
+                yield PurgeStep(0.0, is_waiting=not await self._take_step())
+            maintenance, used_bytes = self._maintenance, self._used_bytes()
+            await self._in_background(maintenance.begin_rewrite)
+            while self._maintenance is maintenance:
+                if maintenance.rewrite is None:
+                    raise PurgeFailed(maintenance.given_up_because)
+                yield PurgeStep(min(1.0, maintenance.rewrite.copied_bytes / used_bytes))
+                await self._take_step()
+            while self._replaced is not None:
+                yield PurgeStep(1.0, is_waiting=not await self._take_step())
+            await self._in_background(lambda: sync_directory(self._folder))
+
+    def _used_bytes(self) -> int:
+        return (self._file.reader.pragma("page_count") - self._file.reader.pragma("freelist_count")) * PAGE_BYTES
+
+    async def _take_step(self) -> bool:
         self._file.failure.check()
         if self._replaced is not None:
             if self._replaced.views and not self._maintenance.is_space_short():
@@ -152,8 +182,8 @@ class SqliteEngine:
         with self._flush_lock:
             self._file.sync()
 
-    async def _in_background(self, step: Callable[[], bool]) -> bool:
-        def run() -> bool:
+    async def _in_background(self, step: Callable[[], Result]) -> Result:
+        def run() -> Result:
             with self._file.recording_failure():
                 return step()
 

@@ -10,7 +10,7 @@ import shutil
 import threading
 
 from ...runtime.clock import BootClock
-from ..engine import EngineFailed, WriteBatch
+from ..engine import EngineFailed, PurgeFailed, WriteBatch
 from . import tables
 from .file import SqliteFile
 from .rewrite import Rewrite, delete_other_files
@@ -41,6 +41,11 @@ def spare_bytes(total_bytes: int) -> int:
     return max(8 * MIB, min(200 * MIB, total_bytes // 25))
 
 
+def rewrite_bytes(used_bytes: int) -> int:
+    """The size of the new file of a rewrite, with a margin."""
+    return used_bytes + used_bytes // 8
+
+
 class Maintenance:
     """The work on one file. Its methods block, and raise EngineFailed, sqlite3.Error and OSError.
 
@@ -51,6 +56,8 @@ class Maintenance:
     def __init__(self, file: SqliteFile, config: SqliteConfig) -> None:
         self.lock = threading.Lock()
         self.rewrite: Rewrite | None = None
+        self.given_up_because = ""
+        """Why the last rewrite has ended early."""
         self._file = file
         self._reader = file.background_reader
         self._config = config
@@ -90,13 +97,22 @@ class Maintenance:
         file.log.wait_for_checkpoint()
         return True
 
+    def begin_rewrite(self) -> None:
+        """Begin a rewrite for a purge. One that is running has rows that were deleted since. Raises PurgeFailed."""
+        self._discard_rewrite()
+        try:
+            self.rewrite = Rewrite(self._file, self._config)
+        except EngineFailed as failure:
+            self._give_up_rewrite(str(failure))
+            raise PurgeFailed(str(failure)) from failure
+
     def is_space_short(self) -> bool:
         device = shutil.disk_usage(self._file.path.parent)
         return device.free < spare_bytes(device.total)
 
     def _is_rewrite_due(self, used: int, unused: int, room: int) -> bool:
         is_useful = not self._can_vacuum or unused > max(self._config.vacuum_bytes_max, used)
-        is_possible = self._file.separates_large_values and room >= used + used // 8
+        is_possible = self._file.separates_large_values and room >= rewrite_bytes(used)
         return is_useful and is_possible and self._clock.now() >= self._next_rewrite_at
 
     def _continue_rewrite(self, rewrite: Rewrite, room: int) -> None:
@@ -118,6 +134,10 @@ class Maintenance:
     def _give_up_rewrite(self, reason: str) -> None:
         _log.warning("the rewrite of %s is postponed: %s", self._file.path, reason)
         self._next_rewrite_at = self._clock.now() + REWRITE_PAUSE_S
+        self.given_up_because = reason
+        self._discard_rewrite()
+
+    def _discard_rewrite(self) -> None:
         with self.lock:
             rewrite, self.rewrite = self.rewrite, None
         if rewrite is not None:

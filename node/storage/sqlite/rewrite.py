@@ -72,6 +72,8 @@ class Rewrite:
     def __init__(self, source: SqliteFile, config: SqliteConfig) -> None:
         self.target = SqliteFile(source.path.with_name(f"rows-{_number_of(source.path) + 1}.sqlite"), config)
         self.target.separates_large_values = True
+        self.copied_bytes = 0
+        """About how much of the source's file the copied rows take."""
         self._source = source
         self._step_bytes = config.step_bytes
         self._next_key: bytes | None = b""
@@ -87,6 +89,7 @@ class Rewrite:
         size = sum(len(key) + len(value) for key, value in rows)
         is_last = len(rows) < ROWS_PER_WRITE and size <= self._step_bytes  # no empty scan may ever come under load
         self._next_key = None if is_last else rows[-1][0] + b"\x00"
+        self.copied_bytes += size
         if rows:
             self._commit(WriteBatch(dict(rows)), size // PAGE_BYTES + 4)  # adjacent rows share their pages
 
