@@ -168,6 +168,8 @@ class Reason(StrEnum):
     """The cluster is frozen or a standby, and the write was not applied; send it to the cluster that takes writes."""
     SCRUB_RUNNING = "SCRUB_RUNNING"
     """The node is already running a scrub; wait until it has ended."""
+    PURGE_BLOCKED = "PURGE_BLOCKED"
+    """These `nodes` are down, lack disk space or keep an old copy of their data; correct that, and purge again."""
     OTHER_NODE = "OTHER_NODE"
     """The request was meant for a node other than `node`, which received it; send it to that node's own address."""
     CHANGE_INVALID = "CHANGE_INVALID"
@@ -629,6 +631,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.POINT_INCOMPLETE: Conflict,
     Reason.READ_ONLY: ReadOnly,
     Reason.SCRUB_RUNNING: Conflict,
+    Reason.PURGE_BLOCKED: Conflict,
     Reason.OTHER_NODE: InvalidRequest,
     Reason.CHANGE_INVALID: InvalidRequest,
     Reason.NODE_UNKNOWN: InvalidRequest,

@@ -143,3 +143,5 @@ HISTORY_SETTINGS_LEVEL = 9
 
 BULK_CLAIMS_LEVEL = 9
 """A unique index is built in two passes: its entries first, and then their claims in bulk."""
+PURGE_LEVEL = 9
+"""Every node answers the requests of a purge, and replicas apply its command."""

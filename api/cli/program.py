@@ -42,6 +42,7 @@ CLUSTER_MODULES = {
     "access": ("whoami", "user", "role", "token"),
     "continuous_backups": ("backup",),
     "scrub": ("scrub",),
+    "purge": ("purge",),
     "bench": ("bench",),
 }
 """The modules in commands/ in the order of the help, with the commands and groups of their `app`."""

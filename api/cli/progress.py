@@ -1,6 +1,7 @@
 """Progress bars on stderr for commands that take long. Without a terminal nothing is shown."""
 
 import os
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, BinaryIO
@@ -13,7 +14,9 @@ from .views.snapshot_transfers import copies_text
 
 if TYPE_CHECKING:
     from ..bulk import ExportCounts
-    from ..client import ClusterStatus, DeclaredIndex, Move
+    from ..client import ClusterStatus, DeclaredIndex, Move, PurgeProgress
+
+PURGE_LINE_INTERVAL_S = 30.0
 
 
 def progress_bar(before: str, *after: str | ProgressColumn) -> Progress:
@@ -94,3 +97,26 @@ def backup_progress() -> Iterator[Callable[[str, int, int], None]]:
         yield lambda step, done, total: progress.update(
             task, description=step, completed=done, total=max(total, done) or None, visible=True
         )
+
+
+@contextmanager
+def purge_progress() -> "Iterator[Callable[[PurgeProgress], None]]":
+    """A bar for each stage of a purge. Yields the function that updates it.
+
+    A purge can wait for minutes, so without a terminal it prints a line now and then.
+    """
+    with progress_bar(
+        "{task.description}", "{task.percentage:.0f}%", TextColumn("{task.fields[waits]}", markup=False)
+    ) as bar:
+        task, printed_at = bar.add_task("purge", total=1, waits=""), time.monotonic()
+
+        def update(now: "PurgeProgress") -> None:
+            nonlocal printed_at
+            stage = f"{now.stage}/{now.stages} {now.activity}"
+            waits = f"waiting for {now.waiting_for[0]}" if now.waiting_for else ""
+            bar.update(task, description=stage, completed=now.share_done, waits=waits)
+            if bar.disable and time.monotonic() - printed_at >= PURGE_LINE_INTERVAL_S:
+                printed_at = time.monotonic()
+                bar.console.print(f"{stage}: {now.share_done:.0%} {waits}".rstrip(), markup=False, soft_wrap=True)
+
+        yield update

@@ -589,6 +589,37 @@ class NodeLoad:
 
 
 @dataclass(frozen=True, slots=True)
+class PurgePlan:
+    """What a purge covers, and what watchers lose.
+
+    * `nodes`: the number of nodes.
+    * `history_changes`: the changes that are dropped from the history. A watcher that has not read one of them by then
+      gets Compacted.
+    * `lagging_watchers`: by the name of a node, the number of its connected watchers that are behind.
+    """
+
+    nodes: int
+    history_changes: int
+    lagging_watchers: Mapping[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class PurgeProgress:
+    """How far a purge has come.
+
+    * `stage`: the current stage, from 1 to `stages`. `activity` describes it.
+    * `share_done`: how much of the stage is done, from 0 to 1.
+    * `waiting_for`: some of the things that the stage waits for, such as a node or a running backup.
+    """
+
+    stage: int
+    stages: int
+    activity: str
+    share_done: float
+    waiting_for: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterChange:
     """The effect of a cluster change.
 

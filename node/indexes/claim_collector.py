@@ -107,6 +107,20 @@ class ClaimCollector:
             if self._observe_idle_s() < IDLE_AFTER_S:
                 break
 
+    async def collect_page(self, group: int, start: bytes) -> bytes | None:
+        """Remove the void ones among the next claims from a stored key on. Returns where to go on, None at the end.
+
+        Raises RingholdError and Damaged.
+        """
+        end = kind_range(Kind.CLAIM, group).end
+        rows = self._context.engine.scan(start, end, limit=PAGE_CLAIMS_MAX, bytes_max=PAGE_BYTES_MAX)
+        if not rows:
+            return None
+        name = b"".join(rows[0][0][PREFIX_BYTES:].partition(END)[:2])
+        rows = [row for row in rows if row[0].startswith(name, PREFIX_BYTES)]
+        await self._collect(group, name, rows)
+        return rows[-1][0] + b"\x00"
+
     def _observe_idle_s(self) -> float:
         """The seconds since a call of this method last saw a change of records or claims."""
         now = self._context.clock.now()

@@ -18,6 +18,7 @@ from ..config import NodeConfig
 from ..context import NodeSettings
 from ..datadir.directory import Identity
 from ..datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
+from ..datadir.leftovers import DirectoryLeftovers
 from ..logs import event_log, get_logger
 from ..membership.formation import FORMATION_ROUTE, FormationState
 from ..node import NodeParts, RunningNode
@@ -116,6 +117,7 @@ def make_node(
         on_request_error=request_error_log(event_log(logger.error)),
         report_ready=health.set_ready,
         run_in_thread=run_in_thread,
+        leftovers=DirectoryLeftovers(config.data_dir),
         security=lambda: ConnectionSecurity(
             certificate_expires_in_s=checks.tls.expires_in_s if checks.tls else None,
             authority_expires_in_s=checks.tls.authority_expires_in_s if checks.tls else None,

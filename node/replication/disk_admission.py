@@ -180,6 +180,8 @@ def is_upkeep(command: ParsedCommand) -> bool:
     """Whether nodes send the command at their own pace, for example to release locks or to expire records."""
     if command.index_command is not None or command.backup_command is not None or command.is_outcome_sweep:
         return True
+    if command.purge_until is not None:
+        return True
     if command.step is not None:
         return command.is_resolve
     return not command.is_resolve and all(kind in (CHECK, *KEEPING_HISTORY) for kind, _, _ in command.operations)

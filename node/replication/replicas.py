@@ -98,6 +98,11 @@ class ReplicaSet:
         """Whether there is a local replica of the group, and its rows can be used."""
         return group in self.replicas and self.records[group].status == HEALTHY
 
+    @property
+    def undeleted_groups(self) -> list[int]:
+        """The groups whose destroyed replica still has data in the engine."""
+        return [*self._deleting, *self._kept]
+
     def replica_id(self, group: int) -> int | None:
         """The id of the local replica of the group; None if there is none."""
         replica = self.replicas.get(group)

@@ -131,6 +131,7 @@ class LiveSweep:
         self._write_loop = write_loop
         self._is_stored = is_stored
         self._sweep: Sweep | None = None
+        self._withheld: Sweep | None = None
         self._state_key = b""
         self._replica_record: object = None
         """Identifies the rows that are swept, because a snapshot transfer replaces this record together with them."""
@@ -156,10 +157,14 @@ class LiveSweep:
             self._write_loop.before_write.remove(self._follow)
             self._sweep = None
 
+    def withhold(self) -> None:
+        """Stop storing the current sweep, whose bounds are keys. A restart then begins its replica anew."""
+        self._withheld = self._sweep
+
     def encode(self) -> bytes | None:
         """What to store under SWEEP_KEY now."""
         sweep = self._valid_sweep()
-        if sweep is None:
+        if sweep is None or sweep is self._withheld:
             return None
         sweep.state_checksum = self._state_checksum(sweep.group)
         return sweep.encode()
@@ -185,7 +190,7 @@ class LiveSweep:
         if state is None or (sweep := self._valid_sweep()) is None:
             return
         sweep.follow(self._engine, batch.changes)
-        if self._is_stored:
+        if self._is_stored and sweep is not self._withheld:
             sweep.state_checksum = state[:HEADER_BYTES]
             batch.put(SWEEP_KEY, sweep.encode())
 
@@ -278,6 +283,12 @@ class Scrubber:
         )
         self._engine.write(WriteBatch({SCRUB_KEY: record.encode(), SWEEP_KEY: self._background_sweep.encode()}))
         self._saved_at = self._clock.now()
+
+    def forget_keys(self) -> None:
+        """Remove the position from the stored progress, for a purge: it may be the key of a deleted record."""
+        self._background_sweep.withhold()
+        self._background.position = self._background.position._replace(rest=None)
+        self.save()
 
     async def _save_durably(self) -> None:
         self.save()

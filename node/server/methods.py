@@ -38,6 +38,7 @@ from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..indexes.service import IndexService
+from ..purge.coordinator import PurgeCoordinator
 from ..query.execution.aggregates import check_aggregation_lists
 from ..query.execution.query_pages import check_order_length, check_query_lists
 from ..query.planning.selection_ranges import check_lengths
@@ -46,6 +47,7 @@ from ..transactions.requests import check_transaction_size
 from ..transactions.turns import check_key_count
 from . import earlier_clients, whole_cluster
 from .access import rights
+from .access.purge_tokens import with_signed_token
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
 from .admission.request_limits import check_access_change, check_cluster_change
@@ -76,6 +78,7 @@ class Backends:
     indexes: IndexService
     backups: BackupService
     scrubs: ScrubReports
+    purges: PurgeCoordinator
     quotas: QuotaCommands
     secrets: ClusterSecrets
     ip_of: Callable[[str], str] = lambda _: ""
@@ -240,6 +243,12 @@ METHODS: Final = {method.name: method for method in (
                    check_lists=check_cluster_change, long_list_reason=Reason.CHANGE_INVALID),
     administration(f"{CLUSTER}/Scrub", cluster_pb2.ScrubRequest, lambda node: node.scrubs.scrub,
                    kind="stream", check=needs(Right.CLUSTER_CHANGE)),
+    administration(f"{CLUSTER}/BeginPurge", cluster_pb2.BeginPurgeRequest,
+                   lambda node: with_signed_token(node.purges.begin, node.secrets),
+                   kind="change", check=needs(Right.CLUSTER_CHANGE)),
+    administration(f"{CLUSTER}/ContinuePurge", cluster_pb2.ContinuePurgeRequest,
+                   lambda node: with_signed_token(node.purges.advance, node.secrets),
+                   check=needs(Right.CLUSTER_CHANGE)),
 
     administration(f"{AUTH}/WhoAmI", auth_pb2.WhoAmIRequest, lambda _: describe_user, check=anybody, takes_user=True),
     administration(f"{AUTH}/ListAccess", auth_pb2.ListAccessRequest, lambda node: node.access.list_access,

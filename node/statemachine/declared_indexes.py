@@ -113,6 +113,19 @@ class DeclaredIndexes:
             self._change_catalog(command, staged)
         self.array_fields.forget_dropped(self.outline(staged))
 
+    def forget_keys(self, staged: StagedBatch) -> None:
+        """Forget which records have failed a build, and where it has stopped, for a purge. Their number stays."""
+        if not self._state.catalog_stamp:
+            return
+        stored = load_copy(staged, self._group).stored
+        ended = [each for each in stored.indexes if each.state not in (BUILDING, DROPPING)]
+        if any(each.failures or each.position for each in ended):
+            for index in ended:
+                index.ClearField("failures")
+                index.ClearField("position")
+            staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
+        staged.cost.work += stored.ByteSize()
+
     def note_entries(self, entries: Sequence[bytes], staged: StagedBatch) -> None:
         """Note the array fields of a record with several entries. Queries rely on every write calling it."""
         if self._state.survey and len({entry.partition(keyspace.END)[0] for entry in entries}) < len(entries):

@@ -24,7 +24,7 @@ from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
-from ..storage.keyspace import Kind, dedupe_key, kind_range, prefix
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, dedupe_key, kind_range, prefix
 from .encoding import NotApplied, Outcome, Verdict, decode_outcome, encode_outcome, fingerprint_in, without_rows
 from .operations import ParsedCommand, is_read_only, keeps_rows, split_owner, with_owner
 from .staged import StagedBatch
@@ -224,6 +224,19 @@ class DedupeTable:
             expired += reader.scan(start, end, limit=EVICTIONS_PER_ENTRY + 1, bytes_max=EVICTED_BYTES_MAX)
         return len(expired) > EVICTIONS_PER_ENTRY or sum(len(stored) for _, stored in expired) >= EVICTED_BYTES_MAX
 
+    def stored_ranges(self, reader: Reader) -> list[Bounds]:
+        """Ranges of keys that contain all records so far, and no share."""
+        ends = dedupe_key(self._group, PRIVATE_MINUTES, b""), self._share_prefix
+        return [
+            Bounds(start, last[0][0] + b"\x00")
+            for start, end in zip(self._oldest.values(), ends, strict=True)
+            if (last := reader.scan(start, end, limit=1, reverse=True))
+        ]
+
+    def skip_evicted(self, key: bytes) -> bytes:
+        """Where a scan from this key can begin, so that it passes no deleted rows."""
+        return max(key, self._oldest[PRIVATE_MINUTES if key >= dedupe_key(self._group, PRIVATE_MINUTES, b"") else 0])
+
     def _evict_expired(self, slice_max: int, staged: StagedBatch) -> None:
         """Delete up to `slice_max` of the oldest records that have expired.
 
@@ -310,6 +323,20 @@ def first_kept_minute(log_time_ms: int) -> int:
     (0, 1)
     """
     return max(0, log_time_ms - DEDUPE_WINDOW_MS) // MINUTE_MS
+
+
+def anchor_minute_of(key: bytes) -> int:
+    return int.from_bytes(key[PREFIX_BYTES : PREFIX_BYTES + 8], "big") % PRIVATE_MINUTES
+
+
+def holds_values(stored: bytes, until_ms: int) -> bool:
+    """Whether a record is from up to this log time, and has a row, a key, a counter's value or a message about one."""
+    try:
+        outcome = decode_stored_outcome(verify_checksum(stored))
+    except (Damaged, ValueError):
+        return True
+    has_values = any(each.row or each.number or each.message or each.other_key for each in outcome.results)
+    return has_values and outcome.log_time_ms <= until_ms
 
 
 def storable(outcome: bytes, command: ParsedCommand) -> bytes:

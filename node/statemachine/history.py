@@ -327,6 +327,23 @@ class History:
             state.history_since_revision, state.history_since_ms = state.revision, state.log_time_ms
         return True
 
+    def holds_changes_until(self, revision: int) -> bool:
+        """Whether a change up to this revision may be stored, also as a row that `drop` has set aside."""
+        state = self._state
+        return state.history_dropped_changes > 0 or (state.history_changes > 0 and self.compacted < revision)
+
+    def forget_step(self, revision: int, staged: StagedBatch) -> None:
+        """Delete one step of the changes up to a revision, for a purge. Watchers keep later ones. Raises Damaged."""
+        state = self._state
+        if state.history_dropped_changes:
+            self._delete_dropped(staged)
+            return
+        left_bytes = state.history_bytes - STEP_BYTES
+        while self.holds_changes_until(revision) and state.history_bytes > left_bytes:
+            self._delete_oldest(staged)
+            if state.history_epoch:
+                state.history_end = GroupState.HISTORY_END_DROP
+
     def _delete_dropped(self, staged: StagedBatch) -> None:
         """Delete one step of the rows that `drop` has set aside. Raises Damaged."""
         state = self._state

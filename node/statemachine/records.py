@@ -264,13 +264,16 @@ class RecordStateMachine:
 
     def _apply_once(self, command: ParsedCommand, staged: StagedBatch) -> bytes | None:  # noqa: C901 - one call less
         """Return the outcome of a command, which is applied unless its request has one already. None after a pause."""
-        # A write is none of these four kinds. They can be repeated without harm, so they need no lookup.
+        # A write is none of these kinds. They can be repeated without harm, so they need no lookup.
         if command.index_command is not None:
             return self._apply_for_indexes(command.index_command, staged)
         if command.backup_command is not None:
             return self._apply_for_backup(command.backup_command, staged)
-        if command.is_outcome_sweep:
+        if command.is_outcome_sweep or command.purge_until is not None:
             self.dedupe.sweep(staged)
+            if command.purge_until:
+                self.history.forget_step(command.purge_until, staged)
+                self.indexes.forget_keys(staged)
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer  # only a new "prepare" or "decide" has no answer yet, and goes on like a write

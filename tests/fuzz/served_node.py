@@ -162,6 +162,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
         quotas=cast(
             "Any", SimpleNamespace(change=refuse_without_system_group, list_quotas=refuse_without_system_group)
         ),
+        purges=cast("Any", Unused()),  # targets/purges.py calls those of a whole node
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(

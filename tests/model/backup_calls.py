@@ -115,3 +115,23 @@ class ChangeMode(Call):
         was_frozen = model.is_read_only
         model.is_read_only = self.freezes
         return was_frozen
+
+
+@dataclass(frozen=True, repr=False)
+class Purge(Call):
+    """It changes no record. It would wait for a journal, so the program ends that first."""
+
+    seconds_max = 1_000.0
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        return cls()
+
+    async def send(self, session: Session) -> Any:
+        if session.followed is not None:
+            await session.client.admin.backups.end_journal(session.followed[0].instant)
+            session.followed = None
+        return (await session.client.admin.purge()).nodes
+
+    def expect(self, model: Model, world: World) -> Any:
+        return world.nodes

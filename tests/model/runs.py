@@ -11,7 +11,7 @@ from simulation.world.loop import simulate
 from ringhold import RingholdError
 
 from .aggregate_calls import Aggregate
-from .backup_calls import ChangeMode, TakePoint
+from .backup_calls import ChangeMode, Purge, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import ModelCluster
@@ -26,6 +26,8 @@ from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 STEPS = 50
 FOLLOWED_CHANCE = 0.35
 TALLIED_CHANCE = 0.3
+PURGED_SEEDS = 14
+"""One in this many seeds ends with a purge, which waits minutes for outcomes."""
 SLOW_DISKS_FACTOR = 10
 """Calls take so much longer on slow disks."""
 
@@ -95,7 +97,8 @@ def draw_steps(world: World) -> list[Step]:
         own = replace(palette, dice=many_dice)
         rival = Start(own.one_of(MUTATIONS), round(many_dice.uniform(0, call_s), 4))
         steps.insert(many_dice.randint(3, len(steps)), (Start(SetMany.draw(own)), rival)[: many_dice.randint(1, 2)])
-    return [*steps, (Start(ReadWatches()),)]
+    purges = [(Start(Purge()),)] if world.seed % PURGED_SEEDS == PURGED_SEEDS - 1 else []
+    return [*steps, (Start(ReadWatches()),), *purges]
 
 
 def with_tallies(steps: Sequence[Step], palette: Palette, call_s: float) -> Iterator[Step]:

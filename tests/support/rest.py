@@ -67,7 +67,7 @@ class RestNode:
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
         others = dict.fromkeys(
-            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs"), cast("Any", Unused())
+            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs", "purges"), cast("Any", Unused())
         )
         others["quotas"] = SimpleNamespace(change=refuse_without_system_group, list_quotas=refuse_without_system_group)
         others["indexes"] = indexes_without_catalog(cluster.nodes["a"].gateway.router, cluster.topology)

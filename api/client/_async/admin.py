@@ -1,12 +1,20 @@
 """The administration of a cluster, which is `client.admin`."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from ....ring.access import AccessOperation
 from ..._internal.arguments import Duration, Text, check_int, to_bytes, wrong_type
+from ...errors import InDoubt, Overloaded, Unavailable
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
-from ...proto.ringhold.v1.cluster_pb2 import ActivityRequest, ExplainRequest, StatusRequest, TopologyRequest
+from ...proto.ringhold.v1.cluster_pb2 import (
+    ActivityRequest,
+    BeginPurgeRequest,
+    ContinuePurgeRequest,
+    ExplainRequest,
+    StatusRequest,
+    TopologyRequest,
+)
 from ...proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest, ListQuotasRequest
 from .._core import wire
 from .._core.access import (
@@ -33,11 +41,24 @@ from .._core.cluster_operations import (
     UncordonNode,
 )
 from .._core.usage import QuotaUsage, Usage, count_request, quota_request, quotas_of
-from ..results import ClusterActivity, ClusterChange, ClusterStatus, ClusterTopology, Explanation
+from ..results import (
+    ClusterActivity,
+    ClusterChange,
+    ClusterStatus,
+    ClusterTopology,
+    Explanation,
+    PurgePlan,
+    PurgeProgress,
+)
+from . import timers
 from .run import AsyncRun
 
 if TYPE_CHECKING:
     from .backups import AsyncBackupCalls
+
+PURGE_FAILURES_MAX = 30
+PURGE_PAUSE_S = 1.0
+"""A purge outlasts this many unanswered requests in a row, with this pause between them, as while a node restarts."""
 
 
 class AsyncAdmin:
@@ -153,6 +174,38 @@ class AsyncAdmin:
         A node in maintenance keeps its replicas while it is down.
         """
         return await self.change(SetMaintenance(node, host=host, on=on), timeout=timeout)
+
+    async def plan_purge(self, *, timeout: Duration | None = None) -> PurgePlan:
+        """Returns what `purge` would do, and raises what it would raise at its start. Nothing changes."""
+        plan = await self._run(self._core.bulk_read(BeginPurgeRequest(dry_run=True), timeout))
+        return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
+
+    async def purge(
+        self, *, progress: Callable[[PurgeProgress], object] | None = None, timeout: Duration | None = None
+    ) -> PurgePlan:
+        """Returns when no node has a file with a value that was deleted, overwritten or expired before the call.
+
+        It drops the change history, and every node rewrites its files. That takes from seconds to hours, and `timeout`
+        applies to each of its requests. `progress` is called about twice a second. Backups and standbys keep their
+        copies.
+
+        Raises Conflict (PURGE_BLOCKED) if a node is down, lacks disk space or keeps an old copy of its data. After any
+        error, some values may remain, and it is safe to call it again.
+        """
+        plan = await self._run(self._core.bulk_read(BeginPurgeRequest(), timeout))
+        token, failures = plan.token, 0
+        while token:
+            try:
+                answer = await self._run(self._core.bulk_read(ContinuePurgeRequest(token=token), timeout))
+            except (InDoubt, Overloaded, Unavailable):
+                if (failures := failures + 1) >= PURGE_FAILURES_MAX:
+                    raise
+                await timers.sleep(PURGE_PAUSE_S)
+                continue
+            token, failures = answer.token, 0
+            if progress is not None:
+                progress(wire.result_of(PurgeProgress, answer))
+        return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
 
     async def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. The key does not have to exist."""

@@ -144,7 +144,7 @@ class SqliteEngine:
     async def purge(self) -> AsyncGenerator[PurgeStep, None]:
         """Rewrite the file. Nothing else is certain: SQLite leaves old bytes in free pages, and within used ones."""
         async with self._maintaining:
-            while self._replaced is not None:
+            while self._has_replaced_file():
                 yield PurgeStep(0.0, is_waiting=not await self._take_step())
             maintenance, used_bytes = self._maintenance, self._used_bytes()
             await self._in_background(maintenance.begin_rewrite)
@@ -153,9 +153,12 @@ class SqliteEngine:
                     raise PurgeFailed(maintenance.given_up_because)
                 yield PurgeStep(min(1.0, maintenance.rewrite.copied_bytes / used_bytes))
                 await self._take_step()
-            while self._replaced is not None:
+            while self._has_replaced_file():
                 yield PurgeStep(1.0, is_waiting=not await self._take_step())
             await self._in_background(lambda: sync_directory(self._folder))
+
+    def _has_replaced_file(self) -> bool:
+        return self._replaced is not None
 
     def _used_bytes(self) -> int:
         return (self._file.reader.pragma("page_count") - self._file.reader.pragma("freelist_count")) * PAGE_BYTES

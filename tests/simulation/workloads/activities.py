@@ -18,6 +18,7 @@ from ringhold.api.errors import Conflict
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
+from ringhold.node.purge import partition_tasks
 from ringhold.node.rebalance import healing_rules
 from ringhold.node.replication import disk_health
 from ringhold.node.statemachine import history
@@ -76,6 +77,7 @@ from .impatience import AttemptsAtWork, ImpatientNetwork
 from .journal_workload import Follower, Freezer
 from .model_client import ModelClient
 from .plain_workload import PlainClient, RetryingClient
+from .purge_workload import Purger
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .squad_workload import Clubs, Coach, Secretary
@@ -708,6 +710,24 @@ class Quotas(Activity):
         return check_tallies(self._simulator)
 
 
+class Purges(Activity):
+    """Purges follow each other (purge_workload.py). They do not wait for outcomes, which would outlast the run."""
+
+    shrunk = (
+        *constants("holds_values", lambda *_: False, partition_tasks),
+        *constants("CLAIMS_GRACE_S", 0.5, partition_tasks),
+        *constants("WATCHERS_GRACE_S", 0.5, partition_tasks),
+    )
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self.clients = [Purger("purger", cluster.simulator)]
+
+    async def finish(self) -> None:
+        async with asyncio.timeout(2 * LEASE_S + 60):
+            self._cluster.report(await self.clients[0].purge_and_check(self._simulator))
+
+
 class Bank(Activity):
     """Transfers over partitions, whose total must be right in each consistent read and each backup."""
 
@@ -950,5 +970,6 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left
     "backups": Backups,
+    "purges": Purges,  # last, because a purge waits for backups
 }
 """By the feature that brings each. The other features change what these do."""

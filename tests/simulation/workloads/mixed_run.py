@@ -49,6 +49,7 @@ READ_IN_BACKGROUND = (
     "backups",
     "foreign_restores",
     "continuous_backup",
+    "purges",
 )
 """With these, nodes read rows without a client. No rows are deleted then, because only a scrub would notice."""
 

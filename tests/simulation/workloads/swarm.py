@@ -106,6 +106,7 @@ FEATURES: Mapping[str, Feature] = {
     "set_many": Feature(0.4, needs=("batches",)),
     "history_settings": Feature(0.3, excludes=("applications",)),  # these check their losses against one size
     "unique_builds": Feature(0.5, excludes=("documents", "foreign_restores")),  # these expect no further index
+    "purges": Feature(0.2, excludes=("previous_level", "applications")),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -145,6 +146,7 @@ These features affect the whole cluster:
 * `history_settings`: the time and the size of the change history rise and fall, and it is watched now and then.
 * `continuous_backup`: an archiver takes restore points, reads their changes, and forgets some as if it had crashed.
 * `freezes`: a second archiver freezes the cluster, takes a final restore point, and unfreezes the cluster.
+* `purges`: an operator purges repeatedly, which drops the history and compacts the logs.
 * `impatient_callers`: some attempts have a deadline of milliseconds, and some attempts and calls are cancelled.
 * `late_steps`: transaction steps, index build steps and backup holds are delayed.
 * `slow_nodes`: during the faults, one node at a time serves requests late but stays alive.

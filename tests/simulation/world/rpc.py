@@ -285,6 +285,8 @@ class ClientService:
             "CountUsage": (usage_pb2.CountUsageRequest, gateway.usage.count),
             "ChangeQuota": (usage_pb2.ChangeQuotaRequest, node.quotas.change),
             "ListQuotas": (usage_pb2.ListQuotasRequest, node.quotas.list_quotas),
+            "BeginPurge": (cluster_pb2.BeginPurgeRequest, node.purges.begin),
+            "ContinuePurge": (cluster_pb2.ContinuePurgeRequest, node.purges.advance),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Status": (cluster_pb2.StatusRequest, lambda _, deadline: overview.status(deadline)),
             "Topology": (

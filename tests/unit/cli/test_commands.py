@@ -485,6 +485,7 @@ def test_help_names_every_command(ringhold: RunCommand) -> None:
         "plan",
         "backup",
         "scrub",
+        "purge",
         "serve",
         "dev",
     ]:

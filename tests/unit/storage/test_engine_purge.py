@@ -14,7 +14,7 @@ from ringhold.node.storage.engine import Engine, PurgeFailed, WriteBatch
 from ringhold.node.storage.opening import ENGINES
 from ringhold.node.storage.sqlite.engine import SqliteEngine
 
-pytestmark = pytest.mark.exhaustive
+pytestmark = pytest.mark.long
 
 ROWS = 1_500
 DEAD = [f"{kind} {number}" for kind in ("key", "value", "large", "range") for number in range(0, ROWS, 25)]
@@ -99,6 +99,7 @@ def search_copy(folder: Path, names: list[str]) -> dict[str, set[str]]:
         shutil.rmtree(copy)
 
 
+@pytest.mark.exhaustive
 async def test_a_purge_waits_for_a_view_that_has_dead_rows(engine: Engine) -> None:
     """The view stays readable, and the purge ends only after it is closed."""
     engine.write(WriteBatch({b"seen": b"old"}))
@@ -114,6 +115,7 @@ async def test_a_purge_waits_for_a_view_that_has_dead_rows(engine: Engine) -> No
     assert waits > 20
 
 
+@pytest.mark.exhaustive
 async def test_a_purge_after_an_abandoned_one_begins_anew(engine: Engine, tmp_path: Path) -> None:
     """A row that the first purge has copied, and that is deleted afterwards, is gone after the second."""
     async with aclosing(engine.purge()) as steps:
@@ -125,6 +127,7 @@ async def test_a_purge_after_an_abandoned_one_begins_anew(engine: Engine, tmp_pa
     assert await asyncio.to_thread(search_copy, tmp_path, ["live 0", *DEAD]) == {}
 
 
+@pytest.mark.exhaustive
 async def test_a_purge_fails_on_a_full_disk(engine: Engine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The engine keeps its rows, and the next purge succeeds once there is space."""
     expected, usage = all_rows(engine), shutil.disk_usage(tmp_path)

@@ -535,6 +535,55 @@ class ScrubProgress(_message.Message):
     comparison_failing_s: float
     def __init__(self, node: _Optional[str] = ..., groups_done: _Optional[int] = ..., groups_total: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., seconds: _Optional[float] = ..., damage: _Optional[_Iterable[_Union[Damage, _Mapping]]] = ..., is_done: bool = ..., unhealthy: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., groups_uncounted: _Optional[int] = ..., groups_uncompared: _Optional[int] = ..., replicas_uncompared: _Optional[int] = ..., comparison_failing_s: _Optional[float] = ...) -> None: ...
 
+class BeginPurgeRequest(_message.Message):
+    __slots__ = ("dry_run",)
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    dry_run: bool
+    def __init__(self, dry_run: bool = ...) -> None: ...
+
+class PurgePlan(_message.Message):
+    __slots__ = ("nodes", "history_changes", "lagging_watchers", "token")
+    class LaggingWatchersEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    LAGGING_WATCHERS_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    nodes: int
+    history_changes: int
+    lagging_watchers: _containers.ScalarMap[str, int]
+    token: bytes
+    def __init__(self, nodes: _Optional[int] = ..., history_changes: _Optional[int] = ..., lagging_watchers: _Optional[_Mapping[str, int]] = ..., token: _Optional[bytes] = ...) -> None: ...
+
+class ContinuePurgeRequest(_message.Message):
+    __slots__ = ("token",)
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    token: bytes
+    def __init__(self, token: _Optional[bytes] = ...) -> None: ...
+
+class PurgeProgress(_message.Message):
+    __slots__ = ("stage", "stages", "activity", "share_done", "waiting_for", "is_done", "token")
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    STAGES_FIELD_NUMBER: _ClassVar[int]
+    ACTIVITY_FIELD_NUMBER: _ClassVar[int]
+    SHARE_DONE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    IS_DONE_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    stage: int
+    stages: int
+    activity: str
+    share_done: float
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    is_done: bool
+    token: bytes
+    def __init__(self, stage: _Optional[int] = ..., stages: _Optional[int] = ..., activity: _Optional[str] = ..., share_done: _Optional[float] = ..., waiting_for: _Optional[_Iterable[str]] = ..., is_done: bool = ..., token: _Optional[bytes] = ...) -> None: ...
+
 class Damage(_message.Message):
     __slots__ = ("partition", "is_node_record", "description", "action", "is_elsewhere")
     PARTITION_FIELD_NUMBER: _ClassVar[int]

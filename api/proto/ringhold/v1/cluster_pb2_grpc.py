@@ -40,6 +40,16 @@ class ClusterStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.FromString,
                 )
+        self.BeginPurge = channel.unary_unary(
+                '/ringhold.v1.Cluster/BeginPurge',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.BeginPurgeRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgePlan.FromString,
+                )
+        self.ContinuePurge = channel.unary_unary(
+                '/ringhold.v1.Cluster/ContinuePurge',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ContinuePurgeRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgeProgress.FromString,
+                )
         self.Activity = channel.unary_unary(
                 '/ringhold.v1.Cluster/Activity',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ActivityRequest.SerializeToString,
@@ -97,6 +107,28 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def BeginPurge(self, request, context):
+        """BeginPurge begins to remove all deleted, overwritten and expired values from the files of all nodes. It fails with
+        PURGE_BLOCKED if a node is down, lacks disk space or keeps an earlier engine. It needs feature level 9.
+
+        Nothing is removed until ContinuePurge is called.
+        buf:lint:ignore RPC_RESPONSE_STANDARD_NAME
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ContinuePurge(self, request, context):
+        """ContinuePurge advances a purge and returns its progress. Call it on any node, with the latest token, until
+        `is_done`. It is idempotent.
+
+        The nodes stop their work a minute after the last call.
+        buf:lint:ignore RPC_RESPONSE_STANDARD_NAME
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Activity(self, request, context):
         """Activity returns every node's request counts, recent slow requests, hot keys and heavy callers. Only keys that the
         user may read are returned.
@@ -134,6 +166,16 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.Scrub,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.SerializeToString,
+            ),
+            'BeginPurge': grpc.unary_unary_rpc_method_handler(
+                    servicer.BeginPurge,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.BeginPurgeRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgePlan.SerializeToString,
+            ),
+            'ContinuePurge': grpc.unary_unary_rpc_method_handler(
+                    servicer.ContinuePurge,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ContinuePurgeRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgeProgress.SerializeToString,
             ),
             'Activity': grpc.unary_unary_rpc_method_handler(
                     servicer.Activity,
@@ -233,6 +275,40 @@ class Cluster(object):
         return grpc.experimental.unary_stream(request, target, '/ringhold.v1.Cluster/Scrub',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ScrubProgress.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def BeginPurge(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Cluster/BeginPurge',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.BeginPurgeRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgePlan.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ContinuePurge(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Cluster/ContinuePurge',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.ContinuePurgeRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_cluster__pb2.PurgeProgress.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

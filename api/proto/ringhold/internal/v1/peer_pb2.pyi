@@ -376,7 +376,7 @@ class RowChanges(_message.Message):
     def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deleted_keys: _Optional[_Iterable[bytes]] = ..., deleted_starts: _Optional[_Iterable[bytes]] = ..., deleted_ends: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Request(_message.Message):
-    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "padding", "snapshot_advice", "digest")
+    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "padding", "snapshot_advice", "digest", "purge")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     STAGES_FROM_US_FIELD_NUMBER: _ClassVar[int]
@@ -412,6 +412,7 @@ class Request(_message.Message):
     PADDING_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_ADVICE_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
+    PURGE_FIELD_NUMBER: _ClassVar[int]
     id: int
     timeout_ms: int
     stages_from_us: int
@@ -447,7 +448,63 @@ class Request(_message.Message):
     padding: bytes
     snapshot_advice: SnapshotAdvice
     digest: DigestRequest
-    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveRequest, _Mapping]] = ..., confirm: _Optional[_Union[ConfirmRequest, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsRequest, _Mapping]] = ..., padding: _Optional[bytes] = ..., snapshot_advice: _Optional[_Union[SnapshotAdvice, _Mapping]] = ..., digest: _Optional[_Union[DigestRequest, _Mapping]] = ...) -> None: ...
+    purge: PurgeRequest
+    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveRequest, _Mapping]] = ..., confirm: _Optional[_Union[ConfirmRequest, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsRequest, _Mapping]] = ..., padding: _Optional[bytes] = ..., snapshot_advice: _Optional[_Union[SnapshotAdvice, _Mapping]] = ..., digest: _Optional[_Union[DigestRequest, _Mapping]] = ..., purge: _Optional[_Union[PurgeRequest, _Mapping]] = ...) -> None: ...
+
+class PurgeRequest(_message.Message):
+    __slots__ = ("id", "stage", "task", "marks")
+    class Task(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        TASK_UNSPECIFIED: _ClassVar[PurgeRequest.Task]
+        TASK_SURVEY: _ClassVar[PurgeRequest.Task]
+        TASK_SETTLE: _ClassVar[PurgeRequest.Task]
+        TASK_CLAIMS: _ClassVar[PurgeRequest.Task]
+        TASK_CATCH_UP: _ClassVar[PurgeRequest.Task]
+        TASK_FORGET: _ClassVar[PurgeRequest.Task]
+        TASK_FILES: _ClassVar[PurgeRequest.Task]
+    TASK_UNSPECIFIED: PurgeRequest.Task
+    TASK_SURVEY: PurgeRequest.Task
+    TASK_SETTLE: PurgeRequest.Task
+    TASK_CLAIMS: PurgeRequest.Task
+    TASK_CATCH_UP: PurgeRequest.Task
+    TASK_FORGET: PurgeRequest.Task
+    TASK_FILES: PurgeRequest.Task
+    ID_FIELD_NUMBER: _ClassVar[int]
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    TASK_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    id: bytes
+    stage: int
+    task: PurgeRequest.Task
+    marks: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[bytes] = ..., stage: _Optional[int] = ..., task: _Optional[_Union[PurgeRequest.Task, str]] = ..., marks: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class PurgeReply(_message.Message):
+    __slots__ = ("obstacle", "waiting_for", "marks", "is_done", "share_done", "epoch", "history_changes", "lagging_watchers")
+    class MarksEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
+    OBSTACLE_FIELD_NUMBER: _ClassVar[int]
+    WAITING_FOR_FIELD_NUMBER: _ClassVar[int]
+    MARKS_FIELD_NUMBER: _ClassVar[int]
+    IS_DONE_FIELD_NUMBER: _ClassVar[int]
+    SHARE_DONE_FIELD_NUMBER: _ClassVar[int]
+    EPOCH_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    LAGGING_WATCHERS_FIELD_NUMBER: _ClassVar[int]
+    obstacle: str
+    waiting_for: _containers.RepeatedScalarFieldContainer[str]
+    marks: _containers.ScalarMap[int, int]
+    is_done: bool
+    share_done: float
+    epoch: int
+    history_changes: int
+    lagging_watchers: int
+    def __init__(self, obstacle: _Optional[str] = ..., waiting_for: _Optional[_Iterable[str]] = ..., marks: _Optional[_Mapping[int, int]] = ..., is_done: bool = ..., share_done: _Optional[float] = ..., epoch: _Optional[int] = ..., history_changes: _Optional[int] = ..., lagging_watchers: _Optional[int] = ...) -> None: ...
 
 class SnapshotAdvice(_message.Message):
     __slots__ = ("group", "leader", "disk_bytes", "table_engine")
@@ -470,7 +527,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "digest", "packed_rows")
+    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "observe", "confirm", "usage", "quota_tallies", "change_quota", "claims", "lookup", "free_claims", "digest", "purge", "packed_rows")
     ID_FIELD_NUMBER: _ClassVar[int]
     STAGES_US_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -502,6 +559,7 @@ class Reply(_message.Message):
     LOOKUP_FIELD_NUMBER: _ClassVar[int]
     FREE_CLAIMS_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
+    PURGE_FIELD_NUMBER: _ClassVar[int]
     PACKED_ROWS_FIELD_NUMBER: _ClassVar[int]
     id: int
     stages_us: _containers.RepeatedScalarFieldContainer[int]
@@ -534,8 +592,9 @@ class Reply(_message.Message):
     lookup: LookupReply
     free_claims: FreeClaimsReply
     digest: DigestReply
+    purge: PurgeReply
     packed_rows: PackedRows
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., purge: _Optional[_Union[PurgeReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")

@@ -1,0 +1,64 @@
+"""The files of a data directory that can hold records, but do not belong to its engine. A purge must know them."""
+
+import asyncio
+from contextlib import suppress
+from pathlib import Path
+from typing import Protocol
+
+from ...api._internal.local.locks import LOG_FILE
+from ..storage.directory_lock import FolderError
+from .directory import read_identity
+from .process_directories import FOLDER_NAME
+
+COPY_PATTERNS = ("engine?*", "format-1", "upgrade.new")
+"""Engines that a start or an operator has renamed, and what `ringhold upgrade` has kept or begun."""
+
+
+class Leftovers(Protocol):
+    async def copies(self) -> list[str]:
+        """The paths of directories with earlier copies of the data. Only an operator may delete those."""
+
+    async def empty_log(self) -> None:
+        """Empty the log of a local directory, whose errors may quote keys and values."""
+
+
+class NoLeftovers:
+    """For a node without a directory."""
+
+    async def copies(self) -> list[str]:
+        return []
+
+    async def empty_log(self) -> None:
+        """There is none."""
+
+
+class DirectoryLeftovers:
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    async def copies(self) -> list[str]:
+        return await asyncio.to_thread(self._find_copies)
+
+    async def empty_log(self) -> None:
+        await asyncio.to_thread(self._empty_log)
+
+    def _find_copies(self) -> list[str]:
+        folder = self._folder
+        copies = [path for pattern in COPY_PATTERNS for path in folder.glob(pattern)]
+        copies += [path for path in folder.iterdir() if FOLDER_NAME.fullmatch(path.name) and is_of_removed_node(path)]
+        if FOLDER_NAME.fullmatch(folder.name) and is_of_removed_node(folder.parent):
+            copies += folder.parent.glob("engine*")
+        return sorted(str(path) for path in copies if path.is_dir())
+
+    def _empty_log(self) -> None:
+        with suppress(FileNotFoundError), (self._folder / LOG_FILE).open("r+b") as log:
+            log.truncate()
+
+
+def is_of_removed_node(folder: Path) -> bool:
+    """Whether another process of this machine has left its files there. None can run with an unreadable identity."""
+    try:
+        identity = read_identity(folder)
+    except FolderError:
+        return True
+    return identity is not None and identity.left

@@ -1,0 +1,1 @@
+"""`ringhold purge`: removes deleted, overwritten and expired values from all files. Start with coordinator.py."""

@@ -1,0 +1,188 @@
+"""What a purge waits for, and what it refuses. cluster/disks/test_purge.py searches real files."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+from model.cluster import ModelCluster
+from model.crashing_cluster import crashing_cluster
+from model.worlds import World
+from support.fake_device import FakeDevice
+from support.file_search import secret
+from support.planted_values import (
+    KINDS,
+    KINDS_IN_OUTCOMES,
+    LIVE,
+    check_rest_is_intact,
+    kinds_of,
+    names_of,
+    plant,
+    plant_in_outcomes,
+)
+from support.simulated_cluster import cluster as simulated_cluster
+from support.virtual_time import virtual_time
+
+from ringhold import AsyncClient, Conflict, InvalidRequest, RingholdError
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
+from ringhold.node.purge import coordinator
+from ringhold.node.purge.position import STAGES, Position
+from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.storage.keyspace import Bounds
+from ringhold.ring.feature_levels import PURGE_LEVEL
+
+pytestmark = pytest.mark.long
+
+
+@asynccontextmanager
+async def cluster_with_watches() -> AsyncIterator[ModelCluster]:
+    cluster = ModelCluster(World(0, 3, has_slow_disks=False, limits={}, constants={}, client={}))
+    with cluster.installed():
+        await cluster.start()
+        yield cluster
+    assert not cluster.failures, cluster.failures
+
+
+def in_rows(cluster: ModelCluster, names: list[str]) -> list[str]:
+    engines = [machine.engine for machine in cluster._machines.values()]
+    stored = b"".join(key + value for each in engines for key, value in each.scan(b"", b"\xff", limit=10**6))
+    return [name for name in names if secret(name).encode() in stored]
+
+
+async def purge_until_it_waits(client: AsyncClient, what: str) -> "asyncio.Future[Any]":
+    waits: list[str] = []
+    purging = asyncio.ensure_future(client.admin.purge(progress=lambda progress: waits.extend(progress.waiting_for)))
+    async with asyncio.timeout(30):
+        while sum(what in each for each in waits) < 10:
+            assert not purging.done(), purging.result()
+            await asyncio.sleep(0.5)
+    return purging
+
+
+@pytest.mark.exhaustive
+@virtual_time
+async def test_a_purge_waits_for_the_outcomes_that_a_retry_needs() -> None:
+    """A retry during the purge gets its first result. When the purge ends, no row has a dead value."""
+    kinds, now = (*KINDS, *KINDS_IN_OUTCOMES), asyncio.get_running_loop().time
+    async with cluster_with_watches() as cluster, cluster.client() as client:
+        token = await plant(client)
+        await plant_in_outcomes(client)
+        anchor = (await client.admin.topology()).partitions[(await client.admin.explain("n")).partition].log_time_ms
+        request: dict[str, Any] = {"request_id": b"r" * 16, "anchor": anchor}
+        began_at, first = now(), await client.increment("n", **request)
+        assert kinds_of(in_rows(cluster, names_of(kinds))) == set(kinds)
+
+        purging = await purge_until_it_waits(client, "keeps for retries")
+        await asyncio.sleep(began_at + DEDUPE_WINDOW_MS / 1000 - 60 - now())
+        assert await client.increment("n", **request) == first
+        await purging
+
+        assert in_rows(cluster, [*names_of(kinds), LIVE]) == [LIVE]
+        assert (await client.get("n")).value == b"1"
+        await check_rest_is_intact(client, token)
+
+
+@virtual_time
+async def test_plain_writes_delay_no_purge_and_a_connected_watcher_misses_nothing() -> None:
+    """The outcome of a Set has no value, and the changes after the purge began stay in the history."""
+    async with cluster_with_watches() as cluster, cluster.client() as client, await client.watch(prefix="k") as watch:
+        await client.set("k", "0")
+        assert (await client.admin.plan_purge()).history_changes == 1
+        purging, written = asyncio.ensure_future(client.admin.purge()), 0
+        async with asyncio.timeout(15):
+            while not purging.done():
+                assert (await anext(watch)).record.value == b"%d" % written
+                written += 1
+                await client.set("k", str(written))
+        assert purging.result().nodes == 3
+
+
+@virtual_time
+async def test_a_purge_waits_for_a_backup_and_for_its_journal() -> None:
+    """Both keep the old value until they have ended, or have stored it."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        calls, dead = client.admin.backups, ["preserved", "journalled"]
+        await client.set("k", secret("preserved"))
+        point = await calls.begin(begins_journal=True)
+        instant = point.instant
+        await client.set(secret("journalled"), "x")
+        await client.delete(secret("journalled"))
+        await client.set("k", "new")
+
+        (await purge_until_it_waits(client, "the end of a backup")).cancel()
+        await calls.end(instant)
+        purging = await purge_until_it_waits(client, "continuous backup")
+        assert "journalled" in in_rows(cluster, dead)
+        for _ in range(2):  # the second point says that the first is stored
+            point = await calls.take_point(instant, [each.interval for each in point.partitions])
+        async with asyncio.timeout(15):
+            await purging
+        assert in_rows(cluster, dead) == []
+
+
+@virtual_time
+async def test_a_purge_fails_for_a_node_that_stays_down(monkeypatch: pytest.MonkeyPatch) -> None:
+    """One that has begun waits for a while first. A new one is refused at once."""
+    monkeypatch.setattr(coordinator, "ABSENT_S_MAX", 20.0)
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        victim = cluster.leader_first(b"k")[0]
+
+        def crash(_: object) -> None:
+            if victim.is_up:
+                victim.crash(0.0, silently=False)
+
+        for _ in range(2):
+            with pytest.raises(Conflict, match=f"{victim.name} does not answer") as refused:
+                await client.admin.purge(progress=crash)
+            assert (refused.value.reason, refused.value.details["nodes"]) == ("PURGE_BLOCKED", victim.name)
+
+
+@virtual_time
+async def test_a_purge_checks_the_free_space_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rewritten files must fit beside the reserve."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        machine = cluster.leader_first(b"k")[0]
+        assert isinstance(machine.device, FakeDevice)
+        engine, free_bytes = machine.node._parts.engine, machine.device.free_bytes
+        monkeypatch.setattr(engine, "purge_bytes", lambda: free_bytes)
+        with pytest.raises(Conflict, match=rf"{machine.name} needs \d+ MiB more"):
+            await client.admin.purge()
+        monkeypatch.setattr(engine, "purge_bytes", lambda: free_bytes // 2)
+        await client.admin.purge()
+
+
+@virtual_time
+async def test_the_position_of_a_scrub_is_forgotten() -> None:
+    """It is the key of an index entry, which may be deleted."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        machine = cluster.leader_first(b"k")[0]
+
+        def stored_rest() -> Bounds | None:
+            return ScrubRecord.decode(machine.engine.get(SCRUB_KEY)).background.position.rest
+
+        machine.node.scrubber._background.position = ScrubPosition(1, Stage.CLAIMS, Bounds(b"dead", b"z"))
+        machine.node.scrubber.save()
+        assert stored_rest()
+        await client.admin.purge()
+        assert stored_rest() is None
+
+
+@virtual_time
+async def test_a_token_of_the_callers_own_making_is_refused() -> None:
+    """It would skip the audit log and the first stages."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        topology, admin = cluster.leader_first(b"k")[0].node.topology_store.topology, client.admin
+        forged = Position(bytes(16), topology.cluster_id, [1] * topology.partitions, len(STAGES) - 1).encode()
+        for token in (b"", forged, bytes(32) + forged):
+            with pytest.raises(InvalidRequest, match="purge again"):
+                await admin._run(admin._core.bulk_read(ContinuePurgeRequest(token=token), None))
+
+
+@virtual_time
+async def test_a_purge_needs_its_feature_level() -> None:
+    """An earlier release could not read its command."""
+    async with simulated_cluster(1, level=PURGE_LEVEL - 1) as made:
+        with pytest.raises(RingholdError, match="ringhold cluster upgrade"):
+            await made.node(0).purges.begin(BeginPurgeRequest(), 10**9)
