@@ -9,6 +9,7 @@ from typing import Any
 from ..._internal.arguments import to_bytes
 from ...errors import KEY_SHOWN_BYTES_MAX, InvalidRequest, Reason, RingholdError, format_key, number_in
 from ...limits import Limits
+from ...proto.ringhold.v1.kv_pb2 import TransactRequest
 
 DEFAULT_LIMITS = Limits()
 WHOLE_REQUEST_REASONS = (Reason.MESSAGE_TOO_LARGE, Reason.BATCH_TOO_LARGE)
@@ -48,7 +49,10 @@ def _beyond_limit(reason: Reason, what: str, given: object, setting: str, bytes_
 
 
 def with_cause(error: RingholdError, operation: Any) -> RingholdError:
-    """Adds what is too large to the refusal of a whole request that has only this operation. Other errors stay."""
+    """Adds what is too large to the refusal of a whole request for one operation or transaction. Others stay."""
+    if error.reason == Reason.MESSAGE_TOO_LARGE and isinstance(operation, TransactRequest):
+        advice = f"By default, a transaction has at most {DEFAULT_LIMITS.batch_bytes_max} bytes (batch_bytes_max)"
+        return InvalidRequest(error.reason, f"{error.message}. {advice}", error.details)
     if error.reason not in WHOLE_REQUEST_REASONS or not hasattr(operation, "key"):
         return error
     key, value = to_bytes("key", operation.key), content_of(operation)

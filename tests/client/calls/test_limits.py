@@ -66,6 +66,10 @@ async def test_a_single_write_and_a_transaction_name_the_limit_and_the_key():
             assert (refused.value.reason, "'culprit'" in refused.value.message) == ("VALUE_TOO_LARGE", True)
         with pytest.raises(InvalidRequest, match=r"1048576.*'culprit'"):
             await client.transact().then(Set("a", "1"), Set("culprit", bytes(MIB + 1))).commit()
+        with pytest.raises(InvalidRequest, match="3145728"):
+            await client.transact().then(*[Set("a", bytes(MIB))] * 9).commit()
+        with pytest.raises(InvalidRequest, match=r"'culprit.*4096"):
+            await client.get("culprit" + "k" * 5 * MIB)
 
 
 @virtual_time
