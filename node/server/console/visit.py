@@ -66,6 +66,7 @@ class Visit:
         self.fields: Mapping[str, str] = {}
         self.error: RingholdError | None = None
         self.is_identified = False
+        self._permissions: Permissions | None = None
         self.open_nodes = [context.node_name] if context.is_node_open() else []
         """The open nodes that the page warns of. A page that has the status of the cluster names all of them."""
         # Browsers send a cookie to all ports of its host, where other clusters may listen.
@@ -78,12 +79,13 @@ class Visit:
             token, self.call.session_id = session
         self.call.request_headers = [] if token is None else [("authorization", f"Bearer {token}")]
         self.call.admit(METHOD_BY_REQUEST[TopologyRequest])  # which any user may call, also during an outage
+        self._permissions = self.call.caller.permissions  # a later call that is refused has a caller without any
         self.is_identified = True
 
     @property
     def permissions(self) -> Permissions | None:
         """The user's permissions. None if the cluster has no users, or before `identify`."""
-        return self.call.caller.permissions if self.is_identified else None
+        return self._permissions if self.is_identified else None
 
     def prefixes(self, right: str) -> tuple[bytes, ...]:
         """The prefixes for which the user has a permission. Only for display: the dispatcher checks each request."""

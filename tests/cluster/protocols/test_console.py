@@ -481,6 +481,9 @@ def test_without_a_quorum_only_those_who_may_see_the_cluster_learn_of_its_nodes(
         shown = root.get("")
         assert (shown.status, "secret/" in shown.text, "ringhold node" in shown.text) == (200, False, False)
         assert all(part in shown.text for part in ("does not answer: node-2", "Keys unknown", "node-1 running"))
+        refused = nobody.get("records")
+        assert ("User root Sign out" in shown.text, "User nobody Sign out" in refused.text) == (True, True)
+        assert (refused.status, links_of(refused).keys() & {"Overview", "Access", "New record"}) == (503, set())
         for path in ("", "ring", "activity"):
             answers = stranger.get(path), nobody.get(path)
             assert [each.text for each in answers if each.status == 200 or "node-2" in each.text] == []

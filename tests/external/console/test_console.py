@@ -523,7 +523,23 @@ def test_the_buttons_of_a_table_are_on_the_screen_of_a_phone(page: Page, shop: S
     assert 0 < min(edges) <= max(edges) <= NARROW["width"]
 
 
-def test_a_plan_and_the_overview_name_dead_nodes(stranger: Page, shop: Shop) -> None:
+def test_the_plan_of_a_decommission_knows_of_a_dead_node(browser: Browser, tmp_path: Path) -> None:
+    """It gives that node no leaders, and says that the moves to it can't finish."""
+    with running_nodes(node_processes(tmp_path, 4, ["--partitions", "16"])) as nodes, browser.new_context() as context:
+        page = context.new_page()
+        page.goto(f"http://{nodes[0].http}/console/ring")
+        expect(page.get_by_text("serving", exact=True)).to_have_count(4)
+        expect(page.locator(".ring")).to_contain_text("settled")
+        nodes[3].kill()
+        expect(page.get_by_text("dead", exact=True)).to_be_visible()
+        check_looks(page)
+        page.get_by_role("link", name="Decommission node-2").click()
+        expect(page.locator("form .notice").first).to_contain_text(re.compile(r"node-4 is down, so \d+ of the moves"))
+        expect(page.get_by_role("row", name="node-4").first.get_by_role("cell").nth(1)).to_have_text("0")
+        check_looks(page)
+
+
+def test_the_overview_names_dead_nodes(stranger: Page, shop: Shop) -> None:
     """Without a quorum too, but only to a user who may see the cluster."""
     page = stranger
     sign_in(page, shop.tokens["root"])
@@ -531,10 +547,6 @@ def test_a_plan_and_the_overview_name_dead_nodes(stranger: Page, shop: Shop) -> 
         shop.nodes[2].kill()
         expect(page.locator("#health-title")).to_contain_text("Degraded")
         expect(figure(page, "#plot-storage", "on all disks")).to_contain_text("at least")
-        check_looks(page)
-        page.goto(shop.url("plan?action=decommission&node=node-2"))
-        expect(page.locator("form .notice").first).to_contain_text("node-3 is down")
-        expect(page.get_by_role("row", name="node-3").first.get_by_role("cell").nth(1)).to_have_text("0")
         check_looks(page)
         shop.nodes[1].kill()
         page.goto(shop.url(""))
