@@ -1,4 +1,4 @@
-"""Parses durations such as 500ms, 2s and 1h30m, which etcdctl and kubectl write in the same way."""
+"""Parses durations such as 500ms, 2s and 1h30m, which etcdctl and kubectl write in the same way, and shows them."""
 
 import re
 from datetime import timedelta
@@ -35,3 +35,14 @@ def parse_duration(text: str) -> timedelta:
 def parse_ttl(text: str) -> timedelta | None:
     """A duration, or None for `never`. Raises InvalidRequest."""
     return None if text == NEVER else parse_duration(text)
+
+
+def duration_text(seconds: float) -> str:
+    """A rough duration for people.
+
+    >>> duration_text(0.2), duration_text(90), duration_text(500), duration_text(86_400)
+    ('1 s', '90 s', '8 min', '24 h')
+    """
+    if seconds < 120:
+        return f"{max(1.0, seconds):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7_200 else f"{seconds / 3_600:.0f} h"

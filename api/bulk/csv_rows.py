@@ -6,11 +6,12 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, tee
 
+from .._internal.listing import count_text
 from .delimiters import COMMA, DELIMITERS, TAB, Split, choose_split
 from .formats import Quotes
 from .headers import TableColumns, check_is_header, find_header, header_at, header_width_min, needs_evidence
 from .layout import FileLayout
-from .rows import BadRow, ImportWarnings, Row, RowError, counted
+from .rows import BadRow, ImportWarnings, Row, RowError
 from .text_lines import LINE_CHARACTERS_MAX, TextLines, too_long_text
 
 SAMPLE_LINES_MAX = 200
@@ -218,7 +219,7 @@ class CsvTable:
             return ""
         source = "--columns" if self._layout.columns else "the header"
         expected = columns.width if len(cells) < columns.width else len(columns.names)
-        return f"{counted(len(cells), 'cell')}, but {source} has {expected}{self._backslash_advice()}"
+        return f"{count_text(len(cells), 'cell')}, but {source} has {expected}{self._backslash_advice()}"
 
     def _joining_problem(self, width: int) -> str:
         """Why the current row may be several that stray quotes have joined, or "".

@@ -13,9 +13,10 @@ See docs/reference/files.md.
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from .._internal.listing import count_text
 from .headers import has_required, name_count, width_of
 from .layout import FileLayout
-from .rows import RowError, counted, quoted_names
+from .rows import RowError, quoted_names
 
 COMMA = ","
 TAB = "\t"
@@ -73,7 +74,9 @@ def choose_split(splits: Sequence[Split], layout: FileLayout, *, is_tsv: bool) -
     choices = " or ".join(map(choice_text, tables or [each for each in named if each.occurs]))
     if tables:
         raise RowError(f"the delimiter is ambiguous: add {choices}")
-    width = f"the {counted(len(layout.columns), 'cell')} of --columns" if layout.columns else "the cells of the header"
+    width = (
+        f"the {count_text(len(layout.columns), 'cell')} of --columns" if layout.columns else "the cells of the header"
+    )
     single = "if the file has one column, give a --delimiter that does not occur in it"
     header = "" if layout.columns else "; if the header is another line, add --header-line"
     raise RowError(f"no delimiter gives a table whose rows have {width}: add {choices}{header}; {single}")

@@ -10,6 +10,7 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from .._internal.listing import count_text
 from .._internal.wording import worded
 from ..client import Client
 from ..errors import RingholdError
@@ -23,17 +24,7 @@ from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
 from .record_fields import NOT_AN_EXPORT, exported_csv_record, exported_record
 from .repeated_keys import RepeatedKeys
 from .row_numbers import sparing_others
-from .rows import (
-    NUMBERING_ADVICE,
-    BadRow,
-    FieldMissing,
-    ImportWarnings,
-    NewRecord,
-    Row,
-    RowError,
-    counted,
-    quoted_names,
-)
+from .rows import NUMBERING_ADVICE, BadRow, FieldMissing, ImportWarnings, NewRecord, Row, RowError, quoted_names
 from .table_records import TableRecords
 from .text_lines import TextLines
 
@@ -84,7 +75,7 @@ class BadLines:
     def stop_reason(self) -> str:
         fields = f"; the fields of the first one are {quoted_names(self.fields)}{self.advice}" if self.fields else ""
         others = f"; the others are {line_ranges(self.lines[self.allowed :])}" if len(self.lines) > self.allowed else ""
-        return f"stopped after {counted(len(self.lines), 'bad line')} (see --bad-lines-max){others}{fields}"
+        return f"stopped after {count_text(len(self.lines), 'bad line')} (see --bad-lines-max){others}{fields}"
 
 
 class ImportStop:
@@ -257,7 +248,7 @@ class ImportRun:
         bad, earlier = self._bad, self._start.bad_lines
         places = [f"{earlier} up to line {self._start.line}, before --resume"] if earlier else []
         places += [f"{'line' if len(bad.lines) == 1 else 'lines'} {line_ranges(bad.lines)}"] if bad.lines else []
-        skipped = [f"{counted(counts.bad_lines, 'bad line')} not stored ({'; '.join(places)})"] if places else []
+        skipped = [f"{count_text(counts.bad_lines, 'bad line')} not stored ({'; '.join(places)})"] if places else []
         stopped = ImportStopped("; ".join([*skipped, *problems, "it is safe to repeat the import"]))
         stopped.counts, stopped.stored = counts, counts.stored - self._start.stored
         stopped.is_for_duplicates = not problems and bad.duplicates == counts.bad_lines

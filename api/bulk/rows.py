@@ -96,10 +96,6 @@ class ImportWarnings:
             self._show(text)
 
 
-def counted(count: int, noun: str) -> str:
-    return f"1 {noun}" if count == 1 else f"{count or 'no'} {noun}s"
-
-
 def quoted_names(names: Sequence[str]) -> str:
     """Names in quotes. A long list is cut.
 

@@ -157,16 +157,6 @@ def size_text(size: int) -> str:
     return f"{size} B" if unit == "B" else f"{amount:.1f} {unit}"
 
 
-def count_text(count: int, noun: str) -> str:
-    """A number and its noun.
-
-    >>> count_text(0, "move"), count_text(1, "move"), count_text(2, "match")
-    ('no moves', '1 move', '2 matches')
-    """
-    plural = f"{noun}es" if noun.endswith("ch") else f"{noun}s"
-    return f"1 {noun}" if count == 1 else f"{count or 'no'} {plural}"
-
-
 def styled(text: str, style: str = "") -> "Text":
     """Text for a table or a line. Markup in it has no effect, and controls are escaped."""
     from rich.text import Text

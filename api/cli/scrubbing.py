@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 import grpc
 from rich.console import RenderableType
 
+from .._internal.listing import count_text
 from .._internal.wire.channels import open_channel
 from .._internal.wire.status import from_rpc_error
 from ..client._core.access import credentials
@@ -18,7 +19,7 @@ from ..errors import RingholdError
 from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
 from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
 from .options import ClientOptions
-from .output import OutputView, borderless_table, count_text, size_text, stacked, styled, tab_separated
+from .output import OutputView, borderless_table, size_text, stacked, styled, tab_separated
 from .progress import progress_bar
 from .views.cluster import unhealthy_text
 

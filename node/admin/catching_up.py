@@ -7,13 +7,12 @@ it must ask this instead. See docs/reference/kubernetes.md, "Readiness".
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ...api._internal.listing import listed
+from ...api._internal.listing import count_text, listed
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
 from ..raft.configuration import is_quorum
 from ..raft.standing import Standing
 from ..replication.replication import Replication
-from .cluster_health import counted
 from .replica_survey import knows_leader
 
 PATIENCE_S = 90.0
@@ -77,7 +76,7 @@ class CatchingUp:
         self._liveness.announce_fallen_behind(until=now + ANNOUNCEMENT_S if behind else -inf)
         if not behind or any(peer < self._node_id for peer in self._liveness.peers_fallen_behind()):
             return ""
-        return f"{counted(behind, 'replica has', 'replicas have')} fallen behind"
+        return f"{count_text(len(behind), 'replica has', 'replicas have')} fallen behind"
 
     def applied_indexes_behind(self) -> dict[int, int]:
         """The applied index of each replica that is not working, by group; 0 if it is not open yet."""
@@ -118,7 +117,7 @@ class CatchingUp:
             if not self._is_working(group) and (is_patient or self._may_have_majority(topology, group))
         ]
         if behind:
-            return f"{counted(behind, 'replica has', 'replicas have')} not caught up"
+            return f"{count_text(len(behind), 'replica has', 'replicas have')} not caught up"
         # This node may have replaced one whose replicas are rebuilt on other nodes.
         members = {node.id for node in topology.nodes if node.state is not NodeState.REMOVED}
         weakened = [
@@ -128,7 +127,7 @@ class CatchingUp:
             and (is_patient or self._may_have_majority(topology, group))
         ]
         if weakened:
-            return f"{counted(weakened, 'group is', 'groups are')} short of replicas"
+            return f"{count_text(len(weakened), 'group is', 'groups are')} short of replicas"
         unlinked = [
             node.name
             for node in topology.nodes

@@ -14,7 +14,7 @@ from typing import TypeAlias
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.listing import listed
+from ...api._internal.listing import count_text, listed
 from ...api.errors import format_key
 from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
@@ -281,7 +281,7 @@ def system_group_problems(report: ClusterReport) -> Iterator[Problem]:
         for node in report.topology.nodes
         if (described := report.descriptions.get(node.id)) and described.has_outdated_rules
     ]
-    refuse = counted(refusing, "node refuses", "nodes refuse")
+    refuse = count_text(len(refusing), "node refuses", "nodes refuse")
     refusal = f"{refuse} all requests for data, because the system group does not confirm the access rules"
     refusal += f": {listed(refusing)}"
     if SYSTEM_GROUP not in report.led:
@@ -325,7 +325,7 @@ def clock_problems(report: ClusterReport) -> Iterator[Problem]:
         if (described := report.descriptions.get(node.id)) and abs(described.clock_skew_s) > CLOCK_SKEW_S_MAX
     ]
     if skewed:
-        have = counted(skewed, "node has", "nodes have")
+        have = count_text(len(skewed), "node has", "nodes have")
         effects = "tokens, console sessions and certificates expire at the wrong time there, and logs are misdated"
         yield HEALTHY, "CLOCK_SKEW", f"{have} a clock skew, so {effects}: {listed(skewed)}"
 
@@ -352,10 +352,10 @@ def majority_problems(report: ClusterReport) -> Iterator[Problem]:
         return
     names = sorted({node_name(report.topology, node) for nodes in lost.values() for node in nodes})
     partitions = [group for group in lost if group != SYSTEM_GROUP]
-    groups = [counted(partitions, "partition", "partitions")] if partitions else []
+    groups = [count_text(len(partitions), "partition")] if partitions else []
     if SYSTEM_GROUP in lost:
         groups.append("the system group")
-    run = counted(names, "node runs without its data", "nodes run without their data")
+    run = count_text(len(names), "node runs without its data", "nodes run without their data")
     message = f"{run}, so {' and '.join(groups)} can't elect a leader: {listed(names)}"
     yield NOT_SERVING if partitions else DEGRADED, "MAJORITY_LOST", f"{message}; follow {LOST_DISKS_PAGE}"
 
@@ -364,10 +364,10 @@ def partition_problems(report: ClusterReport) -> Iterator[Problem]:
     lost = report.lost_partitions
     leaderless = sorted({*report.unavailable_partitions}.difference(lost))
     if lost:
-        have = counted(lost, "partition has", "partitions have")
+        have = count_text(len(lost), "partition has", "partitions have")
         yield NOT_SERVING, "NO_HEALTHY_REPLICA", f"{have} no healthy replica and must be restored: {listed(lost)}"
     if leaderless:
-        have = counted(leaderless, "partition has", "partitions have")
+        have = count_text(len(leaderless), "partition has", "partitions have")
         yield NOT_SERVING, "NO_LEADER", f"{have} no leader and can't be read or written: {listed(leaderless)}"
 
 
@@ -389,13 +389,13 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
         yield (
             DEGRADED,
             "NODE_DOWN",
-            f"{counted(unreachable, 'node does', 'nodes do')} not answer: {listed(unreachable)}",
+            f"{count_text(len(unreachable), 'node does', 'nodes do')} not answer: {listed(unreachable)}",
         )
     if suspect:
-        answer = counted(suspect, "node answers", "nodes answer")
+        answer = count_text(len(suspect), "node answers", "nodes answer")
         yield DEGRADED, "NODE_SUSPECT", f"{answer} requests but not gossip: {listed(suspect)}"
     if names := waiting_nodes(report):
-        wait = counted(names, "new node waits", "new nodes wait")
+        wait = count_text(len(names), "new node waits", "new nodes wait")
         yield DEGRADED, "NAME_TAKEN", f"{wait} for the place of another one with the same name: {listed(names)}"
     yield from disk_problems(report)
     yield from slow_disk_problems(report)
@@ -405,9 +405,9 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
 def leadership_problems(report: ClusterReport) -> Iterator[Problem]:
     for blocker, (reason, doing) in LEADERSHIP_BLOCKERS.items():
         if names := nodes_with_blocker(report, blocker):
-            yield DEGRADED, reason, f"{counted(names, 'node is', 'nodes are')} {doing}: {listed(names)}"
+            yield DEGRADED, reason, f"{count_text(len(names), 'node is', 'nodes are')} {doing}: {listed(names)}"
     if names := nodes_with_blocker(report, LINK_SLOW):  # it still votes, so a rolling restart need not wait for it
-        lack = counted(names, "node lacks", "nodes lack")
+        lack = count_text(len(names), "node lacks", "nodes lack")
         yield HEALTHY, "LINK_SLOW", f"{lack} the bandwidth to lead: {listed(names)}"
 
 
@@ -421,9 +421,9 @@ def disk_problems(report: ClusterReport) -> Iterator[Problem]:
     names = nodes_with_blocker(report, DISK_FULL)
     if not names:
         return
-    full = f"{counted(names, 'node has', 'nodes have')} a full disk: {listed(names)}"
+    full = f"{count_text(len(names), 'node has', 'nodes have')} a full disk: {listed(names)}"
     if refusing := report.partitions_without_space:
-        partitions = counted(refusing, "partition", "partitions")
+        partitions = count_text(len(refusing), "partition")
         yield NOT_SERVING, "DISK_FULL", f"{full}; {partitions} can't store more data"
     else:
         yield DEGRADED, "DISK_FULL", full
@@ -434,11 +434,11 @@ def slow_disk_problems(report: ClusterReport) -> Iterator[Problem]:
     nodes = [node for node in report.topology.nodes if node.state is not NodeState.REMOVED]
     if stalled := [node for node in nodes if node.id in report.stalled]:
         health = HEALTHY if all(node.state is NodeState.VACATED for node in stalled) else DEGRADED
-        answer = counted(stalled, "node answers but stores", "nodes answer but store")
+        answer = count_text(len(stalled), "node answers but stores", "nodes answer but store")
         message = f"{answer} nothing, because syncs hang: {listed([node.name for node in stalled])}"
         if stopped := report.stalled_partitions:
             health = NOT_SERVING
-            message += f"; {counted(stopped, 'partition', 'partitions')} can't be written"
+            message += f"; {count_text(len(stopped), 'partition')} can't be written"
         yield health, "DISK_STALLED", message
     slow = [
         f"{node.name} ({each.usual_sync_s * 1000:.0f} ms a sync, others {each.peers_sync_s * 1000:.1f} ms)"
@@ -446,7 +446,7 @@ def slow_disk_problems(report: ClusterReport) -> Iterator[Problem]:
         if (each := report.descriptions.get(node.id)) and DISK_SLOW in each.leadership_blockers
     ]
     if slow:
-        avoid = counted(slow, "node avoids", "nodes avoid")
+        avoid = count_text(len(slow), "node avoids", "nodes avoid")
         yield DEGRADED, "DISK_SLOW", f"{avoid} leading because of a slow disk: {listed(slow)}"
 
 
@@ -454,14 +454,18 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
     wanted = report.topology.replication_factor
     short = [(number, count) for number, count in sorted(report.working_replicas.items()) if number < wanted]
     if short:
-        each = (f"{counted(range(count), 'partition has', 'partitions have')} {number}" for number, count in short)
+        each = (f"{count_text(count, 'partition has', 'partitions have')} {number}" for number, count in short)
         yield DEGRADED, "UNDER_REPLICATED", f"{', '.join(each)} of {wanted} replicas"
     yield from missing_nodes(report.topology)
     yield from missing_hosts(report.topology)
     rebuilding = report.rebuilding
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
-        yield DEGRADED, "REBUILDING", f"{counted(names, 'node is', 'nodes are')} rebuilding replicas: {listed(names)}"
+        yield (
+            DEGRADED,
+            "REBUILDING",
+            f"{count_text(len(names), 'node is', 'nodes are')} rebuilding replicas: {listed(names)}",
+        )
 
 
 def lag_problems(report: ClusterReport) -> Iterator[Problem]:
@@ -472,12 +476,12 @@ def lag_problems(report: ClusterReport) -> Iterator[Problem]:
         if node.name in full:  # waiting does not help it
             continue
         if entries[node.id]:
-            behind = counted(range(entries[node.id]), "log entry", "log entries")
+            behind = count_text(entries[node.id], "log entry", "log entries")
             names.append(f"{node.name} ({behind} behind)")
         elif node.id in entries:
             names.append(node.name)
     if names:
-        yield DEGRADED, "CATCHING_UP", f"{counted(names, 'node is', 'nodes are')} catching up: {listed(names)}"
+        yield DEGRADED, "CATCHING_UP", f"{count_text(len(names), 'node is', 'nodes are')} catching up: {listed(names)}"
 
 
 def transfer_problems(report: ClusterReport) -> Iterator[Problem]:
@@ -486,7 +490,7 @@ def transfer_problems(report: ClusterReport) -> Iterator[Problem]:
     if stalled:
         health = DEGRADED if any(node in report.voters_of(copy.group) for node, copy in stalled) else HEALTHY
         texts = [stall_text(encode_transfer(report.topology, node, copy)) for node, copy in stalled]
-        are = counted(stalled, "copy is", "copies are")
+        are = count_text(len(stalled), "copy is", "copies are")
         yield health, "COPY_STALLED", f"{are} stalled: {listed(texts, STALLS_SHOWN_MAX)}"
 
 
@@ -499,7 +503,7 @@ def healing_problems(report: ClusterReport) -> Iterator[Problem]:
         yield HEALTHY, "NO_ROOM_TO_HEAL", shortage
     vacated = (node for node in report.topology.nodes if node.state is NodeState.VACATED)
     if names := sorted(node.name for node in vacated if node.id not in report.descriptions):
-        are = counted(names, "node is", "nodes are")
+        are = count_text(len(names), "node is", "nodes are")
         yield HEALTHY, "NODE_VACATED", f"{are} dead and vacated, so other nodes take the replicas: {listed(names)}"
 
 
@@ -545,7 +549,7 @@ def difference_problems(report: ClusterReport) -> Iterator[Problem]:
 def duplicate_problems(report: ClusterReport) -> Iterator[Problem]:
     names = sorted({name for each in report.descriptions.values() for name in each.scrub.indexes_with_duplicates})
     if names:
-        have = counted(names, "unique index has", "unique indexes have")
+        have = count_text(len(names), "unique index has", "unique indexes have")
         yield DEGRADED, "INDEX_HAS_DUPLICATES", f"{have} a value in more than one record: {listed(names)}"
 
 
@@ -553,11 +557,11 @@ def failed_index_problems(report: ClusterReport) -> Iterator[Problem]:
     """Failed index builds. The cluster stays healthy, or one user's bad record would block, for example, an upgrade."""
     names = sorted({name for each in report.descriptions.values() for name in each.failed_indexes})
     if names:
-        have = counted(names, "index has", "indexes have")
+        have = count_text(len(names), "index has", "indexes have")
         shown = listed([format_key(name.encode()) for name in names])
         yield HEALTHY, "INDEX_FAILED", f"{have} failed, and can't be queried or keep values unique: {shown}"
     if names := sorted({name for each in report.descriptions.values() for name in each.failed_rebuilds}):
-        stay = counted(names, "index stays as it was", "indexes stay as they were")
+        stay = count_text(len(names), "index stays as it was", "indexes stay as they were")
         shown = listed([format_key(name.encode()) for name in names])
         yield HEALTHY, "INDEX_REBUILD_FAILED", f"{stay}, because a rebuild has failed: {shown}"
 
@@ -567,7 +571,7 @@ def restore_problems(report: ClusterReport) -> Iterator[Problem]:
     if restores:
         shown = sorted({each.description for each in restores})
         health = HEALTHY if all(each.makes_copies for each in restores) else DEGRADED
-        are = counted(shown, "restore is", "restores are")
+        are = count_text(len(shown), "restore is", "restores are")
         yield health, "RESTORE_UNFINISHED", f"{are} running or interrupted, so records may be missing: {listed(shown)}"
 
 
@@ -587,7 +591,7 @@ def abandoned_snapshot_problems(report: ClusterReport) -> Iterator[Problem]:
     """Abandoned consistent snapshots. The cluster stays healthy, because they only take space, and expire."""
     instants = [instant for each in report.descriptions.values() for instant in each.abandoned_instants]
     if instants:
-        have = counted(list({each.id for each in instants}), "backup or export has", "backups or exports have")
+        have = count_text(len({each.id for each in instants}), "backup or export has", "backups or exports have")
         left_s = max(each.lease_left_ms for each in instants) // 1000 + 1
         yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned a snapshot, which takes space for up to {left_s} s more"
 
@@ -602,7 +606,7 @@ def missing_nodes(topology: Topology) -> Iterator[Problem]:
     suffix = f"; cordoned: {listed(cordoned)}" if cordoned else ""
     if risk := RISKS.get(planned_copies(topology)):
         suffix += f"; {risk}"
-    can = counted(eligible, "node can", "nodes can")
+    can = count_text(len(eligible), "node can", "nodes can")
     yield DEGRADED, "TOO_FEW_NODES", f"the replication factor is {wanted}, but only {can} hold replicas{suffix}"
 
 
@@ -642,14 +646,6 @@ def nodes_with_blocker(report: ClusterReport, blocker: str) -> list[str]:
         and not (node.state is NodeState.VACATED and node.id in report.stalled)
         and blocker in report.descriptions[node.id].leadership_blockers
     ]
-
-
-def counted(things: Sequence[object], one: str, many: str) -> str:
-    """
-    >>> counted(["a"], "node does", "nodes do"), counted(["a", "b"], "node does", "nodes do")
-    ('1 node does', '2 nodes do')
-    """
-    return f"{len(things)} {one if len(things) == 1 else many}"
 
 
 def describe_healing(

@@ -8,9 +8,9 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import cached_property
-from math import ceil
 from typing import NamedTuple
 
+from ...api._internal.durations import duration_text
 from ...api._internal.listing import listed
 from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
@@ -378,14 +378,3 @@ def hosts_of(nodes: Iterable[NodeRecord]) -> set[tuple[str, str]]:
 
 def names(nodes: Collection[NodeRecord]) -> str:
     return listed(sorted(node.name for node in nodes))
-
-
-def duration_text(seconds: float) -> str:
-    """A duration for people, rounded up.
-
-    >>> duration_text(0.2), duration_text(500), duration_text(86_400)
-    ('1 s', '9 min', '24 h')
-    """
-    if seconds < 120:
-        return f"{ceil(seconds)} s"
-    return f"{ceil(seconds / 60)} min" if seconds < 7_200 else f"{ceil(seconds / 3_600)} h"

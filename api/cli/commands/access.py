@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Annotated
 from ..._internal.durations import parse_duration
 from ..._internal.host.system import set_mode
 from ..._internal.keys import WILDCARD_ENDS
+from ..._internal.listing import count_text
 from ..._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, UsageError, print_error
 from ..options import ClientOptions, as_bytes, edited_text, read_input
-from ..output import count_text, number_view
+from ..output import number_view
 from ..views.access import identity_view, roles_view, token_view, tokens_view, users_view
 from .records import confirm_or_fail
 

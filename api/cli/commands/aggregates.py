@@ -2,10 +2,11 @@
 
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
+from ..._internal.listing import count_text
 from ..declarations import Commands, argument, option
 from ..errors import print_note
 from ..options import ClientOptions
-from ..output import OutputFormat, count_text, report_cut_table, show_table, write_stdout
+from ..output import OutputFormat, report_cut_table, show_table, write_stdout
 from ..parsers import CsvCommand
 from .planned_queries import Bom, KeyOptions, check_bom
 from .records import PANEL

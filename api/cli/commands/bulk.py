@@ -10,11 +10,12 @@ from functools import partial
 from typing import Annotated, NamedTuple
 
 from ... import bulk
+from ..._internal.listing import count_text
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, as_bytes, open_input
-from ..output import count_text, number_view, size_text
+from ..output import number_view, size_text
 from ..process import deferred_interrupt
 from .records import PANEL, KeySelection
 

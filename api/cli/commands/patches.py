@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ..._internal.durations import NEVER, parse_ttl
+from ..._internal.listing import count_text
 from ...errors import PartlyPatched
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, print_note
 from ..options import ClientOptions, as_bytes, read_input
-from ..output import OutputView, count_text, number_view, printable
+from ..output import OutputView, number_view, printable
 from ..parsers import RecordCommand
 from ..views.records import record_view
 from .planned_queries import KeyOptions

@@ -3,10 +3,11 @@
 import os
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
+from ..._internal.listing import count_text
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
-from ..output import OutputFormat, count_text, number_view
+from ..output import OutputFormat, number_view
 from ..parsers import CsvCommand
 from ..views.records import guarded_view, query_explanation_view, scan_view
 from .queries import Limit, PageToken, Paging, note_pages, show_results

@@ -4,9 +4,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..._internal.listing import count_text
 from ..declarations import Commands, option
 from ..options import ClientOptions
-from ..output import OutputView, count_text, styled, tab_separated
+from ..output import OutputView, styled, tab_separated
 from .records import confirm_or_fail
 
 if TYPE_CHECKING:

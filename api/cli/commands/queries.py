@@ -8,11 +8,12 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 
 from ..._internal.documents.json_forms import TypeName
+from ..._internal.listing import count_text
 from ..declarations import Commands, argument, option
 from ..errors import UsageError, print_note
 from ..index_values import conditions_of, leading_values, query_value
 from ..options import ClientOptions
-from ..output import OutputFormat, count_text, json_line, number_view, report_cut_table, show_table, write_stdout
+from ..output import OutputFormat, json_line, number_view, report_cut_table, show_table, write_stdout
 from ..parsers import RecordCommand
 from ..views.records import (
     ListView,

@@ -10,22 +10,13 @@ from ..._internal.documents.json_forms import TypeName
 from ..._internal.durations import NEVER, parse_ttl
 from ..._internal.escaping import escaped
 from ..._internal.keys import key_after
+from ..._internal.listing import count_text
 from ...errors import format_key
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
 from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, read_input, without_wildcard
-from ..output import (
-    OutputFormat,
-    OutputView,
-    count_text,
-    json_line,
-    number_view,
-    printable,
-    show_table,
-    styled,
-    write_stdout,
-)
+from ..output import OutputFormat, OutputView, json_line, number_view, printable, show_table, styled, write_stdout
 from ..parsers import RecordCommand
 from ..views.records import (
     age_line,

@@ -6,17 +6,9 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from ....ring.access import Role, Token, User
+from ..._internal.listing import count_text
 from ...errors import format_key
-from ..output import (
-    Json,
-    OutputView,
-    borderless_table,
-    count_text,
-    size_text,
-    stacked,
-    styled,
-    tab_separated,
-)
+from ..output import Json, OutputView, borderless_table, size_text, stacked, styled, tab_separated
 from .restore_points import moment_text, series_json, series_lines
 
 if TYPE_CHECKING:

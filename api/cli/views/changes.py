@@ -4,20 +4,12 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from ..._internal.durations import duration_text
+from ..._internal.listing import count_text
 from ..errors import runnable
-from ..output import (
-    OutputView,
-    Unwrapped,
-    borderless_table,
-    count_text,
-    number_view,
-    size_text,
-    stacked,
-    styled,
-    tab_separated,
-)
+from ..output import OutputView, Unwrapped, borderless_table, number_view, size_text, stacked, styled, tab_separated
 from .cluster import natural_order
-from .moves import duration_text, group_field, group_name
+from .moves import group_field, group_name
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -8,6 +8,8 @@ from time import gmtime, strftime, time
 from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
+from ..._internal.durations import duration_text
+from ..._internal.listing import count_text
 from ..._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
 from ..errors import CommandFailed, runnable
 from ..index_values import index_value_text
@@ -15,7 +17,6 @@ from ..output import (
     OutputView,
     Unwrapped,
     borderless_table,
-    count_text,
     field_table,
     printable,
     size_text,
@@ -275,9 +276,7 @@ def age_text(age_s: float | None) -> str:
     >>> age_text(None), age_text(59.4), age_text(7_300.0)
     ('not yet', '59 s ago', '2 h ago')
     """
-    if age_s is None:
-        return "not yet"
-    return f"{age_s:.0f} s ago" if age_s < 3_600 else f"{age_s / 3_600:.0f} h ago"
+    return "not yet" if age_s is None else f"{duration_text(age_s)} ago"
 
 
 def state_text(status: "NodeStatus") -> str:

@@ -15,12 +15,13 @@ from typing import TYPE_CHECKING, Any
 
 from ..._internal.documents.json_texts import is_too_deep
 from ..._internal.escaping import escaped, escaped_json
+from ..._internal.listing import count_text
 from ..._internal.values.paths import NoValue, escaped_name, names_of, values_at
 from ...bulk.headers import column_names
 from ...bulk.record_fields import FORMULA, INNER_FORMULA, TEXT_MARK
 from ...limits import MIB
 from ..errors import CommandFailed, print_note
-from ..output import count_text, write_stdout
+from ..output import write_stdout
 
 if TYPE_CHECKING:
     from ...client import Record

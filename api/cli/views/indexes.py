@@ -4,8 +4,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..._internal.indexes.time_zones import abbreviated
+from ..._internal.listing import count_text
 from ..errors import runnable
-from ..output import Json, OutputView, borderless_table, count_text, printable, stacked, styled, tab_separated
+from ..output import Json, OutputView, borderless_table, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

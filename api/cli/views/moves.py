@@ -3,7 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..output import borderless_table, count_text, size_text, stacked, styled
+from ..._internal.listing import count_text
+from ..output import borderless_table, size_text, stacked, styled
 from .health import HEALTH_STYLES, health_text, reasons_text
 
 if TYPE_CHECKING:
@@ -131,14 +132,3 @@ def step_of(move: "Move") -> tuple[str, str, str]:
 
 def group_field(partition: int | None) -> str:
     return "system" if partition is None else str(partition)
-
-
-def duration_text(seconds: float) -> str:
-    """A human-readable duration.
-
-    >>> duration_text(0.2), duration_text(89), duration_text(900), duration_text(9_000)
-    ('1 s', '89 s', '15 min', '2.5 h')
-    """
-    if seconds < 90:
-        return f"{max(1.0, seconds):.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 5_400 else f"{seconds / 3_600:.1f} h"

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 from ..._internal.documents.json_forms import expiry_text, found_value_json, index_value_json, record_json
 from ..._internal.documents.json_layout import indented, readable_json
 from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
+from ..._internal.listing import count_text
 from ..._internal.slicing import finished
 from ...limits import KIB
 from ..errors import runnable
@@ -20,7 +21,6 @@ from ..output import (
     Unwrapped,
     borderless_table,
     console,
-    count_text,
     field_table,
     is_cut,
     printable,

@@ -4,7 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from ..output import Json, OutputView, count_text, size_text, stacked, styled, tab_separated
+from ..._internal.listing import count_text
+from ..output import Json, OutputView, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from ...backup import FrozenPoint, ListedSeries, Promotion, PromotionPlan

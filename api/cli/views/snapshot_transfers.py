@@ -7,8 +7,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from ..._internal.durations import duration_text
 from ..output import borderless_table, size_text, styled
-from .moves import duration_text, group_field, group_name
+from .moves import group_field, group_name
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

@@ -3,7 +3,7 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ..output import count_text
+from ..._internal.listing import count_text
 
 if TYPE_CHECKING:
     from ...client.results import ClusterStatus, WaitingTransactions

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ....api._internal.listing import count_text
 from ....api.cli.declarations import Commands, option
 from ....api.cli.errors import CommandFailed, ExitCode, UsageError, cannot_read, check_nodes_run_here
-from ....api.cli.output import count_text
 
 if TYPE_CHECKING:
     from ...local.children import LocalNode

@@ -11,9 +11,10 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ....api._internal.escaping import escaped
 from ....api._internal.indexes.time_zones import abbreviated
+from ....api._internal.listing import count_text
 from ....api._internal.open_nodes import CLOSING_WITHOUT_OUTAGE, open_nodes_text
 from ....api.cli.index_values import index_value_text
-from ....api.cli.output import count_text, size_text
+from ....api.cli.output import size_text
 from ....api.cli.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
 from ...runtime.slices import Slice
 from .repeated_forms import new_form_id

@@ -17,9 +17,9 @@ from support.nodes import wait_until
 from ringhold import Client
 from ringhold.api._internal.documents.json_forms import TypeName
 from ringhold.api._internal.indexes.index_values import IndexValueType
+from ringhold.api._internal.listing import count_text
 from ringhold.api.cli.commands import queries
 from ringhold.api.cli.errors import shell_quote
-from ringhold.api.cli.output import count_text
 from ringhold.api.errors import error_for
 
 
