@@ -155,8 +155,7 @@ def item(declaration: str, docstring: str | None) -> str:
 
 
 def for_applications(kind: type, members: dict[str, str]) -> dict[str, str]:
-    hidden = {*CALLED_BY_RINGHOLD, *getattr(kind, "_old_members", ())}
-    return {name: text for name, text in members.items() if not name.startswith("_") and name not in hidden}
+    return {name: text for name, text in members.items() if not name.startswith("_") and name not in CALLED_BY_RINGHOLD}
 
 
 def constructor_of(kind: type) -> str:

@@ -89,7 +89,7 @@ def test_a_collection_has_the_methods_of_the_client():
     }
     of_the_catalog = {"cancel_rebuild", "create_index", "drop_index", "index_sizes", "list_indexes", "rebuild_index"}
     without_the_model = {"increment", "transact"}
-    assert missing <= Client._old_members | of_the_connection | of_other_values | of_the_catalog | without_the_model
+    assert missing <= of_the_connection | of_other_values | of_the_catalog | without_the_model
 
 
 def test_ranges_stay_within_the_collection(tools, client):

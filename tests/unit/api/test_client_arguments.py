@@ -111,8 +111,8 @@ def cluster() -> Iterator[FakeCluster]:
 
 
 def methods() -> dict[str, Any]:
-    """Those of Client, except its old names and `mapping`, which AsyncClient can't have. Then those of Admin."""
-    own = {name: each for name, each in vars(Client).items() if name not in {"mapping", *Client._old_members}}
+    """Those of Client, except `mapping`, which AsyncClient can't have. Then those of Admin."""
+    own = {name: each for name, each in vars(Client).items() if name != "mapping"}
     return {name: each for name, each in (own | vars(Admin)).items() if name[0] != "_" and inspect.isfunction(each)}
 
 

@@ -107,7 +107,6 @@ def test_every_method_is_listed(kind: type) -> None:
     """The page of the Python client has a section for each method."""
     page = (ROOT / "docs" / "reference" / "python.md").read_text()
     methods = {name for name, member in vars(kind).items() if callable(member) and name[0] != "_"}
-    methods -= getattr(kind, "_old_members", set())
     assert methods
     assert sorted(name for name in methods if f"\n#### {kind.__name__}.{name}\n" not in page) == []
 
