@@ -210,7 +210,7 @@ def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) 
 def change_history(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
     """Set the time or the size of the change history. Raises Unsupported."""
     if topology.feature_level < HISTORY_SETTINGS_LEVEL:
-        raise not_enabled(HISTORY_SETTINGS_LEVEL, topology.feature_level)
+        raise not_enabled(HISTORY_SETTINGS_LEVEL, topology.effective_level)
     if operation.HasField("history_s"):
         return changes.with_history(topology, replace(topology.history, kept_s=operation.history_s))
     return changes.with_history(topology, replace(topology.history, bytes_max=operation.history_bytes))

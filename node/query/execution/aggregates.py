@@ -58,7 +58,7 @@ class Aggregates:
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
         if aggregation.has_clock_period and topology.feature_level < CLOCK_PERIODS_LEVEL:
-            raise not_enabled(CLOCK_PERIODS_LEVEL, topology.feature_level)
+            raise not_enabled(CLOCK_PERIODS_LEVEL, topology.effective_level)
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)

@@ -102,7 +102,7 @@ class NodeCollector:
         build = {(__version__, platform.python_version(), settings.engine): 1}
         always = "Always 1. The labels say what the node runs."
         yield gauge("ringhold_build_info", always, build, labels=["version", "python", "engine"])
-        level = topology.feature_level if topology else 0
+        level = topology.effective_level if topology else 0
         yield gauge("ringhold_feature_level", "Feature level of the cluster; 0 until the node has joined one.", level)
 
     def _durations(self) -> Iterable[Family]:

@@ -40,4 +40,4 @@ def check(data: bytes) -> None:
         decide(own, "a.example:50052", answers)
         decide_after_engine_loss("c1", answers)
     with suppress(WireError):
-        asyncio.run(LEVELS.handle_pin_request(choices.json_text({"node_id": "a", "level": 2})))
+        asyncio.run(LEVELS.handle_pin_request(choices.json_text({"node_id": "a", "level": FEATURE_LEVEL})))

@@ -13,13 +13,15 @@ import random
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
+from msgspec import UNSET
+
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
 from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import LEADER_KINDS
+from ringhold.node.statemachine.operations import CONDITIONAL, LEADER_KINDS, LIMIT_HISTORY, parse_command
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN, SYSTEM_GROUP, NodeState
@@ -138,11 +140,14 @@ class MixedReleases:
 def needed_level(group: int, command: bytes) -> int:
     """The lowest feature level at which a command may be logged. It is stated here apart from the product's tables."""
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
-        return decode_change(command).feature_level or OLD_LEVEL
+        change = decode_change(command)
+        return 9 if change.history is not UNSET else change.feature_level or OLD_LEVEL
     if command.startswith(INDEX_COMMAND):
         parsed = parse_index_command(command)
         if parsed.step.defers_claims or parsed.WhichOneof("kind") in ("free_claims", "claim_step"):
             return 9
+    elif any(kind & ~CONDITIONAL == LIMIT_HISTORY for kind, _, _ in parse_command(command).operations):
+        return 9
     return OLD_LEVEL
 
 
