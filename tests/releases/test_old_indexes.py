@@ -39,7 +39,7 @@ def in_own_folder(tmp_path, monkeypatch):
 @contextmanager
 def upgraded(release, program):
     """Runs the program and a node with the release. Yields that node with this release, and what was printed."""
-    (node,) = nodes = node_processes(Path.cwd(), 1, ["--partitions", "4"])
+    (node,) = nodes = node_processes(Path.cwd(), 1, ["--partitions", "4", "--replication-factor", "1"])
     node.release = release
     with running_nodes(nodes):
         ended = release.python("-P", "-c", CONNECT + program, node.grpc)
