@@ -6,12 +6,15 @@ leader that loses its term gives the task up, and the next one begins it anew.
 
 from math import ceil
 
+from ...api._internal.slicing import per_slice
 from ...api.errors import RingholdError
+from ...api.limits import KIB
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..indexes.claim_collector import STEP_S_MAX, ClaimCollector
 from ..replication.pending import AnchorOutOfRange
 from ..replication.replication import Replication
+from ..runtime.slices import ITEM_WORK
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, EVICTIONS_PER_SWEEP, MINUTE_MS, anchor_minute_of, holds_values
 from ..statemachine.journals import start_of
 from ..statemachine.operations import encode_purge
@@ -25,8 +28,8 @@ WATCHERS_GRACE_S = 3.0
 CLAIMS_GRACE_S = 2 * STEP_S_MAX
 """A collector or a scrub that has just read a dead entry may log it within this time, before its deadlines end."""
 
-OUTCOMES_PER_STEP = 256
-OUTCOME_BYTES_PER_STEP = 256 * 1024
+PAGE_BYTES_MAX = 256 * KIB
+"""Ends a page of outcomes early if they are large."""
 
 CLOCK_INTERVAL_S = 10.0
 """While outcomes age, the log time is logged this often: a new leader would continue from the last entry's."""
@@ -119,7 +122,7 @@ class PartitionTasks:
             rest = start
             while rest < end:
                 async with self._job.step():
-                    rows = self._engine.scan(rest, end, limit=OUTCOMES_PER_STEP, bytes_max=OUTCOME_BYTES_PER_STEP)
+                    rows = self._engine.scan(rest, end, limit=per_slice(ITEM_WORK), bytes_max=PAGE_BYTES_MAX)
                     held = [key for key, stored in rows if holds_values(stored, until_ms)]
                     rest = self._machine.dedupe.skip_evicted(rows[-1][0] + b"\x00") if rows else end
                 if held:

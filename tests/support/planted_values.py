@@ -8,6 +8,7 @@ import pytest
 from ringhold import AsyncClient, Compacted, Get, RingholdError, Set
 
 from .file_search import secret
+from .polling import poll_until
 
 COPIES = 6
 """Of each kind, so that they are in several partitions."""
@@ -37,8 +38,11 @@ async def plant(client: AsyncClient) -> bytes:
     async with await client.watch(prefix="watched/") as watch:
         token = watch.token
     await asyncio.gather(*(_plant_copy(client, number) for number in range(COPIES)))
-    while await client.count(prefix="brief/") or await client.count(prefix="user/brief"):  # noqa: ASYNC110
-        await asyncio.sleep(0.1)
+
+    async def have_expired() -> bool:
+        return not (await client.count(prefix="brief/") or await client.count(prefix="user/brief"))
+
+    await poll_until(have_expired)
     return token
 
 

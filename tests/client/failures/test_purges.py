@@ -22,7 +22,7 @@ from support.planted_values import (
     plant_in_outcomes,
 )
 from support.simulated_cluster import cluster as simulated_cluster
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AsyncClient, Conflict, InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
@@ -57,7 +57,7 @@ async def purge_until_it_waits(client: AsyncClient, what: str) -> "asyncio.Futur
     async with asyncio.timeout(30):
         while sum(what in each for each in waits) < 10:
             assert not purging.done(), purging.result()
-            await asyncio.sleep(0.5)
+            await pass_time(0.5)
     return purging
 
 
@@ -75,7 +75,7 @@ async def test_a_purge_waits_for_the_outcomes_that_a_retry_needs() -> None:
         assert kinds_of(in_rows(cluster, names_of(kinds))) == set(kinds)
 
         purging = await purge_until_it_waits(client, "keeps for retries")
-        await asyncio.sleep(began_at + DEDUPE_WINDOW_MS / 1000 - 60 - now())
+        await pass_time(began_at + DEDUPE_WINDOW_MS / 1000 - 60 - now())
         assert await client.increment("n", **request) == first
         await purging
 

@@ -38,9 +38,8 @@ def text(name: str) -> bytes:
 
 
 async def purge(engine: Engine, after_step: Callable[[], None] = lambda: None) -> None:
-    async for step in engine.purge():
+    async for _ in engine.purge():
         after_step()
-        await asyncio.sleep(0.005 if step.is_waiting else 0)
 
 
 def all_rows(engine: Engine) -> dict[bytes, bytes]:
