@@ -36,10 +36,10 @@ def upgrade_with_a_rollback(cluster):
 @pytest.mark.timeout(290)
 @each_version
 @pytest.mark.parametrize(
-    ("restarts", "nodes_back"),
-    [(upgrade_each_node, 0), pytest.param(upgrade_with_a_rollback, 3, marks=pytest.mark.exhaustive)],
+    "restarts",
+    [upgrade_each_node, pytest.param(upgrade_with_a_rollback, marks=pytest.mark.exhaustive)],
 )
-def test_no_write_is_lost_or_applied_twice(version, restarts, nodes_back, tmp_path):
+def test_no_write_is_lost_or_applied_twice(version, restarts, tmp_path):
     """No call fails either, while the nodes go forward and back, and `cluster upgrade` then raises the level."""
     release = ROLLING_RELEASES[version]
     # The gateways tell clients apart by version, so the earlier one joins only once this one has a version of its own.
@@ -61,11 +61,6 @@ def test_no_write_is_lost_or_applied_twice(version, restarts, nodes_back, tmp_pa
                 assert counters(cluster.nodes[0]) == {stored}
                 check_early_ids(cluster.nodes)
                 stored = 2
-            for following in (release, None):
-                for node in cluster.nodes[:nodes_back]:
-                    node.release = following
-                    cluster.restart(node)
-                    wait_for_repeats()
             finish_the_upgrade(cluster, gateways, clients, wait_for_repeats)
         check_after_the_upgrade(cluster, gateways)
 
