@@ -3,7 +3,7 @@
 import json
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import date
+from datetime import UTC, date, datetime
 from pathlib import Path
 
 import pytest
@@ -230,9 +230,8 @@ def test_the_decimals_and_times_of_a_model_are_found_in_its_old_indexes():
         rides = client.collection(values_program.Ride, prefix="ride/")
         rides.ensure_indexes()
         assert keys(rides.query({"line": "a"}, order_by="-total")) == ["3", "2", "1"]
-        assert keys(rides.query({"fee": {"$gte": "2.00"}}, order_by="-fee")) == ["3", "2"]
-        days = [{"$date": f"2026-01-0{day}", "$zone": "Europe/Berlin"} for day in "23"]
-        assert keys(rides.query({"at": {"$in": days}})) == ["2", "3"]
+        assert keys(rides.query({"at": {"$gte": datetime(2026, 1, 2, tzinfo=UTC)}}, order_by="at")) == ["2", "3"]
+        assert keys(client.find("rides_fee", "2.00")) == ["ride/2"]
 
 
 @dataclass
