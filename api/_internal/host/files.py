@@ -2,6 +2,7 @@
 
 import errno
 import os
+from codecs import BOM_UTF8
 
 from ...limits import MIB
 
@@ -36,6 +37,8 @@ def utf8_text(content: bytes, filename: str | None = None) -> str:
 
 
 def read_pem(path: str | os.PathLike[str]) -> bytes:
-    """Reads certificates or a key. Raises OSError."""
-    text = read_utf8(path, PEM_BYTES_MAX)
-    return text.replace("\ufeff", "").encode()  # a bundle has the mark of each of its files, which gRPC does not skip
+    """Reads certificates or a key. The comments between the blocks may have any encoding. Raises OSError."""
+    content = read_at_most(path, PEM_BYTES_MAX)
+    if b"-----BEGIN" not in content and not content.isascii():
+        raise OSError(errno.EILSEQ, "it is not PEM in UTF-8; convert it from DER, or save it as UTF-8", os.fspath(path))
+    return content.replace(BOM_UTF8, b"")  # a bundle has the mark of each of its files, which gRPC does not skip

@@ -251,7 +251,7 @@ def test_pem_files_as_windows_saves_them(three_with_tls: Sequence[NodeProcess], 
     paths = list(map(Path, astuple(tls_of_user(three_with_tls))))
     with Client(three_with_tls[0].grpc, tls=saved("utf-8-sig")) as client:
         assert client.count(prefix="never written") == 0
-    with pytest.raises(InvalidRequest, match=r"ca\.crt can't be used: it is not UTF-8; save it as UTF-8"):
+    with pytest.raises(InvalidRequest, match=r"ca\.crt can't be used: it is not PEM in UTF-8; .* save it as UTF-8"):
         Client(three_with_tls[0].grpc, tls=saved("utf-16"))
 
 

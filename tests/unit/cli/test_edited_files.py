@@ -62,11 +62,21 @@ def test_another_encoding_is_named(encoding: str, ringhold: RunCommand, tmp_path
     path.chmod(0o600)
     readers = (read_contexts, settings_in_file, read_cluster_secrets, BackupKey.from_file, read_pem)
     for read in (*readers, lambda path: ConnectionSettings(token_file=str(path)).read_token()):
-        with pytest.raises(Exception, match="it is not UTF-8; save it as UTF-8"):
+        with pytest.raises(Exception, match=r"it is not (PEM in )?UTF-8; .*save it as UTF-8"):
             read(path)
     for command in ("txn", "shell"):
         refused = ringhold(command, stdin=path.read_bytes())
         assert (refused.code, "save it as UTF-8" in refused.err) == (1, True)
+
+
+def test_comments_in_a_pem_file_may_have_any_encoding(tmp_path: Path) -> None:
+    """Tools write names before the blocks, and TLS libraries skip them."""
+    content = b"friendlyName: f\xfcr\n-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    (path := tmp_path / "ca.crt").write_bytes(content)
+    assert read_pem(path) == content
+    path.write_bytes(b"\x30\x82\x01\x0a")
+    with pytest.raises(OSError, match="convert it from DER"):
+        read_pem(path)
 
 
 def test_a_script_of_the_shell(saved: Saved, ringhold: RunCommand) -> None:
