@@ -669,7 +669,7 @@ class NodeActivity:
 
 @dataclass(frozen=True, slots=True)
 class SilentNode:
-    """A node that did not report its activity. `is_outdated` means that its release is too old to do so."""
+    """A node that did not report its activity. `is_outdated` is always false."""
 
     name: str
     is_outdated: bool

@@ -1,7 +1,7 @@
 """`python -m benchmarks gateway`: a plain gRPC client that sends all calls to one of three nodes, and to etcd's leader.
 
-Writes have request IDs, as the guide recommends. With `--baseline`, it also shows what a change gains, but nodes up to
-0.7.0 ignore the IDs. The background scrub is off, to make the ratios steadier.
+Writes have request IDs, as the guide recommends. With `--baseline`, it also shows what a change gains. The
+background scrub is off, to make the ratios steadier.
 """
 
 from collections.abc import Iterator, Sequence

@@ -251,7 +251,7 @@ class SnapshotCoordinator:
             if len(part.partitions) != len(marked):
                 raise RequestLost("the reply lacks a partition")
             partitions.update(zip(marked, part.partitions, strict=True))
-            if marked and (reply.release.has_ready_ids or wanted.kept_from is not None):
+            if marked:
                 ready_on_nodes.append(set(reply.release.ready_ids))
             if SYSTEM_GROUP in groups:
                 definition_ids.extend(reply.release.definition_ids)

@@ -1,4 +1,4 @@
-"""Finds the restores that have not reached their end, for the health, the metrics and earlier clients."""
+"""Finds the restores that have not reached their end, for the health and the metrics."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import suppress

@@ -1,7 +1,7 @@
 """Divides the rows of a group into the chunks of a snapshot, and validates received chunks.
 
 Each checksum covers the chunk and the checksum of the previous one, so that a damaged, missing, repeated or misplaced
-chunk is detected. All rows must belong to the group. Loops over the rows of a live transfer run in C. Pure. See
+chunk is detected. All rows must belong to the group. Loops over the rows of a transfer run in C. Pure. See
 docs/internals/consensus.md.
 """
 

@@ -29,7 +29,7 @@ STREAMS_MAX = 4
 """Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
 
 COPY_KEEP_S = 300.0
-"""How long a live transfer waits for its stream to be resumed, if its changed keys fit into their memory."""
+"""How long a transfer waits for its stream to be resumed, if its changed keys fit into their memory."""
 
 
 CHECK_INTERVAL_S = 1.0

@@ -168,8 +168,8 @@ def long_list_values(old_content: bytes, new_content: bytes, unique_names: Seque
     """The unique values in long lists that a record has before or after a change; 0 if it keeps all its entries.
 
     A *long list* is more than FIRST_ENTRIES_MAX entries of one record in one index, which release 0.2.0 does not allow.
-    The count is exact, and so 0 wherever a replica of 0.2.0 must give the same outcome. A content is empty if there is
-    no record. Raises Damaged.
+    The count is exact, and so 0 wherever a log of 0.2.0 must replay with the same outcome. A content is empty if there
+    is no record. Raises Damaged.
     """
     old = without_value(old_content or NO_INDEXES)
     new = without_value(new_content or NO_INDEXES)

@@ -14,7 +14,7 @@ from .index_fields import split_field_list
 
 GAP_CAUSES = (
     "[] and NaN match $ne: null but have no index entry, and the index may have missed such a value. Rebuild the index "
-    "at feature level 6 or higher if no record without an entry has an array or NaN there or exceeds 64 KiB"
+    "if no record without an entry has an array or NaN there or exceeds 64 KiB"
 )
 """Why an index does not serve `$ne: null`, and when a rebuild helps (node/statemachine/index_gaps.py)."""
 

@@ -69,8 +69,7 @@ def tables_of(rates: Sequence[NodeRates], activity: "ClusterActivity") -> "Itera
     ]
     yield table_of(["node"], ["operations/s", "errors/s", "p50 ≤", "p99 ≤", "stored"], rows, "no node has answered")
     for node in activity.silent_nodes:
-        reason = "runs a release that does not report activity" if node.is_outdated else "did not answer"
-        yield styled(f"{node.name} {reason}; its requests are missing", "yellow")
+        yield styled(f"{node.name} did not answer; its requests are missing", "yellow")
     keys = [
         (printable(each.key), rate_text(each.reads_per_s), rate_text(each.writes_per_s)) for each in activity.hot_keys
     ]
@@ -137,7 +136,7 @@ def plain_rows(rates: Sequence[NodeRates], activity: "ClusterActivity") -> Itera
     for name, stored_bytes, *figures in rates:
         yield ("node", name, stored_bytes, *("-" if each is None else round(each, 6) for each in figures))
     for node in activity.silent_nodes:
-        yield ("outdated" if node.is_outdated else "silent", node.name)
+        yield ("silent", node.name)
     for hot in activity.hot_keys:
         yield ("key", hot.key, round(hot.reads_per_s, 1), round(hot.writes_per_s, 1))
     for heavy in activity.heavy_callers:

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from ..._internal.application_warnings import warn_application
 from ..._internal.arguments import Duration, check_bool, check_str
-from ..._internal.indexes.index_definitions import LATEST_RULES
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -78,8 +77,7 @@ class AsyncCollectionIndexes:
         check_constraints(self._keys.model)
         if check_bool("check_records", check_records):
             await self._check_keys(timeout)
-        listing = await index_listing(self._sender, timeout)
-        existing = listing.indexes
+        existing = await index_listing(self._sender, timeout)
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
                 index.check_definition(found)
@@ -88,14 +86,14 @@ class AsyncCollectionIndexes:
             names = [each.definition.name for each in self._indexes.values()]
             # A partition that is silent for a moment is no reason to read all records.
             will_build = wait and not all(each in existing and existing[each].state in MAY_BE_READY for each in names)
-            if not await self._check_old_records(self._indexes.values(), listing, timeout):
+            if not await self._check_old_records(self._indexes.values(), existing, timeout):
                 with suppress(AccessDenied):  # a user may have permissions for a part of the records only
                     await self._check_records(existing, None if will_build else SAMPLE_RECORDS, timeout)
         for waits in (False, True) if wait else (False,):  # so the builds run side by side
             for index in self._indexes.values():
                 name = index.definition.name
                 if name not in existing or existing[name].state != "READY":
-                    existing[name] = await self._create_index(index, listing, wait=waits, timeout=timeout)
+                    existing[name] = await self._create_index(index, existing, wait=waits, timeout=timeout)
         self._sender.recent_indexes.forget()
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
@@ -108,8 +106,8 @@ class AsyncCollectionIndexes:
     ) -> DeclaredIndex:
         """Creates an index or waits for it. A listed one keeps its definition, which `check_definition` accepted."""
         name = index.definition.name
-        found = listing.indexes.get(name)
-        fields = found.fields if found and found.state != "DROPPING" else index.requested_fields(listing.latest_rules)
+        found = listing.get(name)
+        fields = found.fields if found and found.state != "DROPPING" else index.requested_fields()
         try:
             return await self._client.create_index(
                 name,
@@ -122,7 +120,7 @@ class AsyncCollectionIndexes:
             )
         except ChangeRefused:
             # A process with another version of the model may have been first.
-            if found is not None or name not in (listing := await index_listing(self._sender, timeout)).indexes:
+            if found is not None or name not in (listing := await index_listing(self._sender, timeout)):
                 raise
         except Conflict as error:
             if error.reason == Reason.INDEX_NOT_READY:
@@ -131,13 +129,13 @@ class AsyncCollectionIndexes:
                     "Rewrite such records with migrate() of the collection, and call ensure_indexes() again."
                 )
             raise
-        index.check_definition(listing.indexes[name])
-        return listing.indexes[name]
+        index.check_definition(listing[name])
+        return listing[name]
 
     async def rebuild(self, *, wait: bool, timeout: Duration | None) -> list[DeclaredIndex]:
         check_bool("wait", wait)
         await self._check_keys(timeout)
-        existing = (await index_listing(self._sender, timeout)).indexes
+        existing = await index_listing(self._sender, timeout)
         outdated = []
         for index in self._indexes.values():
             found = existing.get(index.definition.name)
@@ -150,7 +148,7 @@ class AsyncCollectionIndexes:
         return [
             await self._client.rebuild_index(
                 each.definition.name,
-                fields=CheckedTuple(each.requested_fields(LATEST_RULES)),
+                fields=CheckedTuple(each.requested_fields()),
                 prefix=self._keys.indexed_prefix,
                 unique=each.definition.unique,
                 filter=each.definition.filter_text or {},
@@ -162,7 +160,7 @@ class AsyncCollectionIndexes:
 
     async def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
         """Returns a checker for the records under `keys`, which may be those of one shard."""
-        existing = (await index_listing(self._sender, timeout)).indexes
+        existing = await index_listing(self._sender, timeout)
         undeclared = self._undeclared_among(existing.values())
         return RecordChecker(keys=keys, indexes=self._indexes, existing=existing, undeclared=undeclared)
 
@@ -177,7 +175,7 @@ class AsyncCollectionIndexes:
     async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """Lists the cluster's indexes, and returns the selection translated for all of them."""
         recent = self._sender.recent_indexes
-        recent.indexes = tuple((await index_listing(self._sender, timeout)).indexes.values())
+        recent.indexes = tuple((await index_listing(self._sender, timeout)).values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
         return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
@@ -243,13 +241,12 @@ class AsyncCollectionIndexes:
         differences = {
             ("old records", found.id, index.definition): index.difference_from(found)
             for index in indexes
-            if (found := listing.indexes.get(index.definition.name))
-            and index.may_misread_old_records(found, listing.latest_rules)
+            if (found := listing.get(index.definition.name)) and index.may_misread_old_records(found)
         }
         if not (unchecked := [each for each in differences if each not in history.passed]):
             return False
         try:
-            await self._check_records(listing.indexes, None, timeout)
+            await self._check_records(listing, None, timeout)
         except AccessDenied:  # a user may have permissions for a part of the records only
             return False
         for subject in unchecked:
@@ -292,7 +289,7 @@ class AsyncCollectionIndexes:
         if not self._indexes or (subject := self._subject_of_writes()) in history.passed:
             return
         if any(each.definition.unique for each in self._indexes.values()):
-            existing = (await index_listing(self._sender, None)).indexes
+            existing = await index_listing(self._sender, None)
         else:  # a silent partition must not fail a write that needs no index
             existing = await self._sampler(None).indexes() or {}
         for index in self._indexes.values():
@@ -367,16 +364,16 @@ class AsyncCollectionIndexes:
             return
         listing = await index_listing(self._sender, timeout)
         for index in indexes:
-            if (name := index.definition.name) not in listing.indexes:
+            if (name := index.definition.name) not in listing:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
         for index in indexes:
-            index.check_definition(listing.indexes[index.definition.name])
+            index.check_definition(listing[index.definition.name])
         await self._check_old_records(indexes, listing, timeout)
         self._known_to_exist |= indexes
 
     async def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:
         """Checks the indexes again before a delete, because another application may have rebuilt them."""
-        existing = (await index_listing(self._sender, timeout)).indexes
+        existing = await index_listing(self._sender, timeout)
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):
                 index.check_for_deleting(found)

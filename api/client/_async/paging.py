@@ -112,4 +112,4 @@ async def index_after_pause(
     sender: AsyncSender, name: str, pauses: Iterator[float], timeout: Duration | None
 ) -> DeclaredIndex | None:
     await timers.sleep(next(pauses, PAUSE_S_MAX))
-    return (await index_listing(sender, timeout, name)).indexes.get(name)
+    return (await index_listing(sender, timeout, name)).get(name)

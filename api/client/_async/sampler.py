@@ -92,7 +92,7 @@ class AsyncSampler:
 
     async def indexes(self) -> dict[str, DeclaredIndex] | None:
         with suppress(RingholdError):
-            return (await index_listing(self._sender, self._timeout_s)).indexes
+            return await index_listing(self._sender, self._timeout_s)
         return None
 
     async def _first_records(self, scope: Scope, filter: Filter | None) -> list[Record]:

@@ -113,4 +113,4 @@ def index_after_pause(
     sender: Sender, name: str, pauses: Iterator[float], timeout: Duration | None
 ) -> DeclaredIndex | None:
     time.sleep(next(pauses, PAUSE_S_MAX))
-    return (index_listing(sender, timeout, name)).indexes.get(name)
+    return (index_listing(sender, timeout, name)).get(name)

@@ -93,7 +93,7 @@ class Sampler:
 
     def indexes(self) -> dict[str, DeclaredIndex] | None:
         with suppress(RingholdError):
-            return (index_listing(self._sender, self._timeout_s)).indexes
+            return index_listing(self._sender, self._timeout_s)
         return None
 
     def _first_records(self, scope: Scope, filter: Filter | None) -> list[Record]:

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
 from ..._internal.indexes.index_definitions import (
@@ -79,12 +79,8 @@ class DeclaredIndex:
     built_empty: bool = field(default=False, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
-class IndexListing:
-    """The declared indexes by name, and the version of the rules that a new one gets."""
-
-    indexes: dict[str, DeclaredIndex]
-    latest_rules: int
+IndexListing: TypeAlias = dict[str, DeclaredIndex]
+"""The declared indexes by name."""
 
 
 @dataclass(slots=True)
@@ -100,8 +96,7 @@ class RecentIndexes:
 
 
 def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
-    indexes = {each.definition.name: declared_index_of(each) for each in response.indexes}
-    return IndexListing(indexes, response.latest_rules or FIRST_RULES)
+    return {each.definition.name: declared_index_of(each) for each in response.indexes}
 
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:

@@ -299,9 +299,9 @@ class ModelIndex:
             return self.definition.field_texts
         return tuple(str(each.written if rules == FIRST_RULES else each.stored) for each in self.fields.values())
 
-    def requested_fields(self, rules: int) -> tuple[str, ...]:
-        """`fields_under` for a request, in which an alias such as "-x" must not look like a descending field."""
-        texts = self.fields_under(rules)
+    def requested_fields(self) -> tuple[str, ...]:
+        """The fields for a request, in which an alias such as "-x" must not look like a descending field."""
+        texts = self.fields_under(LATEST_RULES)
         if self.definition.descending or not any(map(needs_sign, texts)):
             return texts
         return signed_texts(map(IndexField.parse, texts), descending=())
@@ -359,12 +359,12 @@ class ModelIndex:
         """Whether the existing index is that of a collection with a shard key, although this one has none."""
         return found.prefix == self.definition.prefix + b"{"
 
-    def may_misread_old_records(self, found: DeclaredIndex, latest_rules: int) -> bool:
+    def may_misread_old_records(self, found: DeclaredIndex) -> bool:
         """Whether an index that passes `check_definition` has other defaults, former names or number conversions.
 
         That alone must not stop an application: during a deployment, the index can fit only one of two models.
         """
-        fields = self.fields_under(max(latest_rules, found.rules))
+        fields = self.fields_under(LATEST_RULES)
         return [*map(by_name, found.fields)] != [*map(by_name, fields)] and self.is_served_by(found)
 
     def difference_from(self, found: DeclaredIndex) -> str:

@@ -409,9 +409,9 @@ def choose(
     candidates = [each.definition for each in usable]
     ranking: Ranking = []
     if not isinstance(wanted.choice, tuple):
-        ranking = yield from catalog.filter_shapes.ranking(ids, candidates, wanted.filter, wanted.order, WHOLE_RECORD)
+        ranking = yield from catalog.filter_shapes.ranking(ids, candidates, wanted.filter, wanted.order)
     if ranking and ids[ranking[0][0]] in unready:  # only the best is remembered
-        ranking = yield from ranked(candidates, wanted.filter, wanted.order, WHOLE_RECORD)
+        ranking = yield from ranked(candidates, wanted.filter, wanted.order)
     if len(ranking) > 1 and (ambiguity := ambiguous_order(wanted.order, [access for _, access in ranking])):
         return ambiguity
     best = next((each for each in ranking if ids[each[0]] not in unready), None)
@@ -478,7 +478,7 @@ def _awaited(
     usable = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
     if all(each.id not in unready for each in usable):
         return None
-    ranking = yield from ranked([each.definition for each in usable], wanted.filter, wanted.order, WHOLE_RECORD)
+    ranking = yield from ranked([each.definition for each in usable], wanted.filter, wanted.order)
     used = [usable[position] for position, _ in ranking[:1]]
     if wanted.may_unite and (united := (yield from _united(wanted, catalog, usable, ranking[0][1] if used else None))):
         used = list(united.known)

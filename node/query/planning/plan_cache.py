@@ -27,7 +27,7 @@ from ....api._internal.indexes.index_values import EXPONENT_MAX
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.comparisons import Operand, kind_of
 from ....api.limits import KIB
-from .field_bounds import WHOLE_RECORD, Scope, values_of_comparison
+from .field_bounds import WHOLE_RECORD, values_of_comparison
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Ranking, access_to, best_first, own_path, ranked_within
 from .index_unions import ServedBranch, UnionSearch, parts_of
 
@@ -78,19 +78,18 @@ class FilterShapes:
         candidates: Sequence[IndexDefinition],
         wanted: Filter,
         order: Order,
-        outer: Scope = WHOLE_RECORD,
     ) -> Sliced[Ranking]:
         """Rank indexes like `ranked`, but omit some that can't be the best. `ids` identifies the candidates."""
         if len(wanted.text) > SHAPED_FILTER_BYTES_MAX:
-            return (yield from ranked(candidates, wanted, order, outer))
-        key = ids, shape_of(wanted.root), order, outer.ranges_max
-        if (plan := self._plans.get(key)) is not None and (access := (yield from _bound(plan, wanted, order, outer))):
+            return (yield from ranked(candidates, wanted, order))
+        key = ids, shape_of(wanted.root), order
+        if (plan := self._plans.get(key)) is not None and (access := (yield from _bound(plan, wanted, order))):
             if not plan.rivals:
                 return [(plan.position, access)]
-            root = outer.within(wanted.root)
+            root = WHOLE_RECORD.within(wanted.root)
             rivals = yield from ranked_within(candidates, plan.rivals, root, order)
             return (yield from best_first([(plan.position, access), *rivals], root))
-        found = yield from ranked(candidates, wanted, order, outer)
+        found = yield from ranked(candidates, wanted, order)
         if len({access.fields_of(order) for _, access in found}) == 1:  # else the call scans or fails
             if len(self._plans) >= FILTER_SHAPES_MAX:
                 del self._plans[next(iter(self._plans))]
@@ -98,10 +97,8 @@ class FilterShapes:
         return found
 
 
-def ranked(
-    candidates: Sequence[IndexDefinition], wanted: Filter, order: Order, outer: Scope = WHOLE_RECORD
-) -> Sliced[Ranking]:
-    return ranked_within(candidates, range(len(candidates)), outer.within(wanted.root), order)
+def ranked(candidates: Sequence[IndexDefinition], wanted: Filter, order: Order) -> Sliced[Ranking]:
+    return ranked_within(candidates, range(len(candidates)), WHOLE_RECORD.within(wanted.root), order)
 
 
 def shape_of(condition: Condition) -> Hashable:
@@ -187,11 +184,11 @@ def _sources_of(access: Access, wanted: Filter) -> list[int]:
     return sources
 
 
-def _bound(plan: ShapePlan, wanted: Filter, order: Order, outer: Scope) -> Sliced[Access | None]:
+def _bound(plan: ShapePlan, wanted: Filter, order: Order) -> Sliced[Access | None]:
     """The best index of a plan with the operands of another filter. None unless it serves these as well."""
     best = plan.best
     if not plan.sources:
-        access = yield from access_to(best.definition, outer.within(wanted.root), order)
+        access = yield from access_to(best.definition, WHOLE_RECORD.within(wanted.root), order)
         return access if access is not None and access.rank() == plan.rank else None
     parts = parts_of(wanted.root)
     selected = []

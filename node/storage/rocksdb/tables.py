@@ -45,7 +45,6 @@ from .table_writer import FRAME, TableOrder
 
 TRANSFERS = "transfers"
 CHECKPOINTS = "checkpoints"
-"""Not inside TRANSFERS, where a directory would keep release 0.5.0 from starting after a rollback."""
 
 BUFFER_BYTES = 2 * MIB
 """Received bytes are written and synced in pieces of this size. A sync of the WAL may have to wait for one."""
