@@ -23,7 +23,7 @@ from ..replication.replicas import ReplicaSet
 from ..router.failures import PEER_ERRORS
 from ..router.router import Router
 from ..runtime.event_loop import next_slice
-from ..statemachine.catalog import FREE_CLAIMS_MAX, encode_index_command, load_copy
+from ..statemachine.catalog import BUILDING, FREE_CLAIMS_MAX, encode_index_command, load_copy
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.stored_names import stored_name
 from ..storage.checksums import Damaged
@@ -44,6 +44,9 @@ PAGE_BYTES_MAX = 256 * KIB
 COMMANDS_PER_PAGE = 4
 """A page is read without a pause. While clients call, it has only the entries of this many commands."""
 
+SCAN_ENTRIES_MAX = 128
+"""A page takes several scans, because the engine can't limit the size of their keys."""
+
 COMMAND_BYTES_MAX = 64 * KIB
 
 DUPLICATE_PROBLEM = "another record has the same value"
@@ -57,6 +60,10 @@ class Page(NamedTuple):
     group: int
     step: ClaimStep
     held: Sequence[HeldEntry]
+
+
+class RoundOutdated(Exception):
+    """No step of a round would apply, because its indexes were dropped or its partitions have other leaders."""
 
 
 class BulkClaims:
@@ -101,6 +108,8 @@ class BulkClaims:
             doubtful = await self._take_free_claims(pages)
         except PEER_ERRORS:  # a full disk, overload or no leader, which every page would meet
             return False
+        except (RoundOutdated, Damaged):  # the builder looks at each group's catalog next
+            return False
         await self._run_paced(partial(self._pass_page, page, doubtful) for page in pages)
         return any(page.group not in self._held_up for page in pages)
 
@@ -144,19 +153,30 @@ class BulkClaims:
         start, end = index_range(group, stored_name(index.entry), Bounds(b"", b""))
         limit = min(PAGE_ENTRIES_MAX, COMMANDS_PER_PAGE * self._pace.records_max)
         limit = min(limit, self._page_limits.get(group, limit))
-        rows = self._context.engine.scan(max(start, start[:PREFIX_BYTES] + index.position), end, limit=limit + 1)
-        held = [each for each, _ in held_entries([stored_key for stored_key, _ in rows])]
-        if len(held) < len(rows) or not all(key for _, key in held):
-            raise Damaged("an index entry can't be read")
-        count = count_within(held[:limit], PAGE_BYTES_MAX)
-        following = b"".join(held[count]) if count < len(held) else b""
-        step = ClaimStep(stamp=machine.state.catalog_stamp, id=index.entry.id, start=index.position, next=following)
-        return Page(group, step, held[:count])
+        held, following = self._read_entries(max(start, start[:PREFIX_BYTES] + index.position), end, limit)
+        step = ClaimStep(attempt=index.entry.attempt, id=index.entry.id, start=index.position, next=following)
+        return Page(group, step, held)
+
+    def _read_entries(self, start: bytes, end: bytes, limit: int) -> tuple[list[HeldEntry], bytes]:
+        """The first entries of a range, and the position of the next one, if there is any. Raises Damaged."""
+        held: list[HeldEntry] = []
+        size = 0
+        while rows := self._context.engine.scan(start, end, limit=min(SCAN_ENTRIES_MAX, limit + 1 - len(held))):
+            found = [each for each, _ in held_entries([stored_key for stored_key, _ in rows])]
+            if len(found) < len(rows) or not all(key for _, key in found):
+                raise Damaged("an index entry can't be read")
+            for entry, key in found:
+                if len(held) == limit or size >= PAGE_BYTES_MAX:
+                    return held, entry + key
+                held.append((entry, key))
+                size += len(entry) + len(key)
+            start = rows[-1][0] + b"\x00"
+        return held, b""
 
     # The claims that nobody has
 
     async def _take_free_claims(self, pages: Sequence[Page]) -> set[HeldEntry]:
-        """Returns the doubtful entries. Raises PEER_ERRORS."""
+        """Returns the doubtful entries. Raises PEER_ERRORS, RoundOutdated and Damaged."""
         partitions = self._context.topology_store.topology.partitions
         by_group: dict[int, list[HeldEntry]] = {}
         for page in pages:
@@ -166,6 +186,9 @@ class BulkClaims:
         doubtful: set[HeldEntry] = set()
 
         async def ask(group: int, held: Sequence[HeldEntry]) -> None:
+            # The rest would delay a drop, and might store values again that a purge has removed meanwhile.
+            if not any(map(self._is_still_built, pages)):
+                raise RoundOutdated
             deadline = self._context.clock.now() + self._pace.claiming_s_max
             doubtful.update(await self.requests.take(group, held, deadline))
             self._pace.schedule.observe_round_trips(2)
@@ -180,6 +203,14 @@ class BulkClaims:
 
         await self._run_paced(commands())
         return doubtful
+
+    def _is_still_built(self, page: Page) -> bool:
+        """Whether this node still builds the index of a page in its partition. Raises Damaged."""
+        if not self._router.groups.is_leader(page.group):
+            return False
+        machine = self._router.groups.state_machine(page.group)
+        assert isinstance(machine, RecordStateMachine)
+        return page.step.id in machine.indexes.outline(self._context.engine).ids_in((BUILDING,))
 
     # The doubtful entries, and the step
 

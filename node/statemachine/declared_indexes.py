@@ -5,6 +5,7 @@ Its *stamp* must also be the partition's `catalog_stamp`, which changes with eac
 with the version that the leader has read and their new entries, and moves the position on to its `next` key.
 
 If the steps of a unique index have added entries without claims, the steps of a second pass follow the last one.
+They take long to make and derive nothing, so they name the attempt of their build instead of a stamp.
 """
 
 from collections.abc import Iterable, Sequence
@@ -245,11 +246,10 @@ class DeclaredIndexes:
         index.needs_second_pass = failed.needs_second_pass
         return index
 
-    def _is_next(self, step: IndexStep | ClaimStep, index: LocalIndex) -> bool:
+    def _is_next(self, step: IndexStep, index: LocalIndex) -> bool:
         """Whether a step begins at the position of the index. Both passes may begin at the empty one."""
-        is_of_pass = isinstance(step, ClaimStep) == index.is_claiming
         expected = (self._state.catalog_stamp, index.entry.id, index.position)
-        return is_of_pass and (step.stamp, step.id, step.start) == expected
+        return not index.is_claiming and (step.stamp, step.id, step.start) == expected
 
     def _step(self, copy: CatalogCopy, step: IndexStep, staged: StagedBatch) -> None:
         index = copy.unfinished
@@ -285,8 +285,8 @@ class DeclaredIndexes:
 
     def _claim_step(self, copy: CatalogCopy, step: ClaimStep) -> None:
         """A duplicate counts even if its record has changed since: a write that keeps a value takes no claim."""
-        index = copy.unfinished
-        if index is None or not self._is_next(step, index):
+        index = next((each for each in copy.with_id(step.id) if is_next_claim_step(step, each)), None)
+        if index is None:
             return
         listed = {each.key for each in index.failures}  # a record with several values may be in several steps
         duplicates = [each for each in step.duplicates if each.key not in listed]
@@ -342,6 +342,12 @@ class DeclaredIndexes:
             staged.changes[self._index_prefix + entry + key] = None
         for entry in gained:
             staged.changes[self._index_prefix + entry + key] = b""
+
+
+def is_next_claim_step(step: ClaimStep, index: LocalIndex) -> bool:
+    """Whether a step continues the second pass. What other indexes have done since it was begun does not matter."""
+    is_in_second_pass = index.state == BUILDING and index.is_claiming
+    return is_in_second_pass and (step.attempt, step.start) == (index.entry.attempt, index.position)
 
 
 def _failures_max(copy: CatalogCopy, index: LocalIndex) -> int:

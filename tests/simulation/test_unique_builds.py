@@ -241,6 +241,67 @@ async def test_rounds_and_commands_are_bounded_in_bytes(monkeypatch):
         assert max(commands) == 2
 
 
+def before_each_command(monkeypatch, action):
+    """Await `action(number)` before each command that takes claims. Returns the list of their groups."""
+    groups, take = [], free_claims.FreeClaimRequests.take
+
+    async def take_later(self, group, held, deadline):
+        groups.append(group)
+        await action(len(groups))
+        return await take(self, group, held, self._context.clock.now() + build_pace.CLAIMING_S_MAX)
+
+    monkeypatch.setattr(free_claims.FreeClaimRequests, "take", take_later)
+    return groups
+
+
+@virtual_time
+async def test_other_indexes_that_come_and_go_do_not_void_a_round(monkeypatch):
+    """Beside clients a round takes seconds, so the build might never end."""
+    async with cluster(1) as made:
+        await store(node := made.node(0), {b"{p}1": "x", b"{p}2": "x"})
+
+        async def create_and_drop(number):
+            if number > 1:
+                return
+            definition = {"name": "other", "fields": ["b"]}
+            await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+            await node.indexes.drop(indexes_pb2.DropIndexRequest(name="other"), soon(node))
+
+        commands = before_each_command(monkeypatch, create_and_drop)
+        await create(node)
+        assert [(each.state, each.records_failed) for each in await settled(node)] == [(INDEX_STATE_FAILED, 1)]
+        assert len(commands) == 1
+
+
+@virtual_time
+async def test_a_round_ends_when_its_index_is_dropped(monkeypatch):
+    """The drop waits for it."""
+    monkeypatch.setattr(build_pace, "STEP_RECORDS_MAX", 2)
+    monkeypatch.setattr(build_pace, "PARTITIONS_MAX", 1)
+    async with cluster(1) as made:
+        await store(node := made.node(0), numbered(20))
+
+        async def drop(number):
+            if number == 1:
+                await node.indexes.drop(indexes_pb2.DropIndexRequest(name="i"), soon(node))
+
+        commands = before_each_command(monkeypatch, drop)
+        await create(node)
+        assert (await settled(node), len(commands)) == ([], 1)
+
+
+@virtual_time
+async def test_a_page_of_long_entries_reads_few_that_it_does_not_use(monkeypatch):
+    monkeypatch.setattr(bulk_claims, "PAGE_BYTES_MAX", 1_000)
+    monkeypatch.setattr(bulk_claims, "SCAN_ENTRIES_MAX", 2)
+    read, held_entries = [], bulk_claims.held_entries
+    monkeypatch.setattr(bulk_claims, "held_entries", lambda keys: read.extend(keys) or held_entries(keys))
+    async with cluster(1) as made:
+        await store(node := made.node(0), {b"{p}%d" % number: f"{number:0200}" for number in range(40)})
+        assert ((await built(node)).state, claims_on(node)) == (INDEX_STATE_READY, 40)
+        assert len(read) <= 50
+
+
 @pytest.mark.parametrize("ending", ["space", "drop"])
 @virtual_time
 async def test_the_second_pass_waits_for_a_full_disk(monkeypatch, ending):

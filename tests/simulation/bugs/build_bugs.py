@@ -9,6 +9,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, ClaimStep,
 from ringhold.node.indexes import bulk_claims
 from ringhold.node.indexes.bulk_claims import BulkClaims
 from ringhold.node.statemachine import claims as stored_claims
+from ringhold.node.statemachine import declared_indexes
 from ringhold.node.statemachine.catalog import BUILDING
 from ringhold.node.statemachine.claims import StoredClaims
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
@@ -23,7 +24,6 @@ from ..world.patches import patched
 from ..world.seams import method, used_by
 
 FIND_DUPLICATES = method(BulkClaims._find_duplicates)
-IS_NEXT = method(DeclaredIndexes._is_next)
 
 
 @contextmanager
@@ -133,23 +133,18 @@ def step_of_other_pass_applies() -> Iterator[None]:
     def is_next(self: Any, step: Any, index: LocalIndex) -> bool:
         return (step.stamp, step.id, step.start) == (self._state.catalog_stamp, index.entry.id, index.position)
 
-    with patched(IS_NEXT, lambda _: is_next):
+    with patched(method(DeclaredIndexes._is_next), lambda _: is_next):
         yield
 
 
 @contextmanager
 def step_of_earlier_build_applies() -> Iterator[None]:
-    """The stamp of a step of the second pass is not checked."""
+    """The attempt of a step of the second pass is not checked."""
 
     def make(original: Any) -> Any:
-        def is_next(self: Any, step: Any, index: LocalIndex) -> bool:
-            if isinstance(step, ClaimStep):
-                step = ClaimStep(stamp=self._state.catalog_stamp, id=step.id, start=step.start)
-            return original(self, step, index)
+        return lambda step, index: original(ClaimStep(attempt=index.entry.attempt, start=step.start), index)
 
-        return is_next
-
-    with patched(IS_NEXT, make):
+    with patched(used_by(declared_indexes, declared_indexes.is_next_claim_step), make):
         yield
 
 

@@ -735,20 +735,20 @@ class FreeClaims(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[bytes]] = ..., keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ClaimStep(_message.Message):
-    __slots__ = ("stamp", "id", "start", "next", "examined", "duplicates")
-    STAMP_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("attempt", "id", "start", "next", "examined", "duplicates")
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     EXAMINED_FIELD_NUMBER: _ClassVar[int]
     DUPLICATES_FIELD_NUMBER: _ClassVar[int]
-    stamp: int
+    attempt: int
     id: int
     start: bytes
     next: bytes
     examined: int
     duplicates: _containers.RepeatedCompositeFieldContainer[LocalIndex.Failure]
-    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., duplicates: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ...) -> None: ...
+    def __init__(self, attempt: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., duplicates: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ...) -> None: ...
 
 class StepRecord(_message.Message):
     __slots__ = ("key", "version", "entries", "problem", "other_key")
