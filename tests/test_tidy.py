@@ -541,6 +541,7 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     callers = {"api/client/_async/recipes.py", *(name for name in named if name.startswith("integrations/"))}
     callers.add("api/client/_core/calls.py")  # it lets the renewals of locks pass the window
     callers.add("api/client/_core/long_batch.py")  # it sends one as a marker
+    callers.add("api/client/_core/checked_operations.py")  # it knows that one is small
     callers.add("api/client/_core/outside_calls.py")  # it is the one write that causes no conflict
     assert sorted(named - callers) == sorted(listed)
     assert len(listed) <= 13

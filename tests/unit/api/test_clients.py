@@ -434,6 +434,7 @@ async def test_mutations_work_without_known_log_times(client: Any, cluster: Fake
 async def test_an_unknown_outcome_can_be_resolved(client: Any, cluster: FakeCluster) -> None:
     """The outcome is APPLIED, ABORTED, or UNKNOWN if the mutation is too old."""
     outcomes = []
+    await client.get("k", default=None)  # the short timeout must not pass while the client connects
     for applied in (True, False):
         cluster.faults = [Fault("Set", times=1_000, applied=applied)]
         with pytest.raises(InDoubt) as caught:

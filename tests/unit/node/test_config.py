@@ -304,8 +304,12 @@ def test_no_data_dir() -> None:
 def test_unreadable_files(tmp_path: Path) -> None:
     """The message contains the path of a file that is missing or is not TOML. A byte order mark is accepted."""
     file = tmp_path / "f.toml"
-    invalid = (b"a = ", b"\xff", b"a = " + b"[" * 5_000, b"a = " + b"9" * 5_000)
-    for content, message in ((None, "can't be"), *((each, "is not TOML") for each in invalid)):
+    invalid = (b"a = ", b"a = " + b"[" * 5_000, b"a = " + b"9" * 5_000)
+    for content, message in (
+        (None, "can't be"),
+        (b"\xff", "can't be read: it is not UTF-8"),
+        *((each, "is not TOML") for each in invalid),
+    ):
         if content is not None:
             file.write_bytes(content)
         with pytest.raises(CommandFailed) as caught:
