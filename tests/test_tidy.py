@@ -544,7 +544,7 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     callers.add("api/client/_core/checked_operations.py")  # it knows that one is small
     callers.add("api/client/_core/outside_calls.py")  # it is the one write that causes no conflict
     assert sorted(named - callers) == sorted(listed)
-    assert len(listed) <= 13
+    assert len(listed) <= 14
 
 
 def product_modules() -> list[str]:

@@ -147,7 +147,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
     store = SimpleNamespace(current=None)  # feature level 1: requests are checked, and then rejected
     context: Any = SimpleNamespace(topology_store=store)
-    replication: Any = SimpleNamespace(groups=None, replica_set=None, pacer=None)
+    replication: Any = SimpleNamespace(groups=None, replica_set=None, pacer=None, client_activity=None)
     indexes = IndexService(
         context=context,
         replication=replication,

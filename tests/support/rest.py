@@ -47,7 +47,7 @@ async def refuse_without_system_group(*_):
 def indexes_without_catalog(router: Any, topology: Any) -> IndexService:
     """Its requests are checked, and then refused when they need a catalog, so it needs no system group."""
     context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None, topology=topology))
-    replication: Any = SimpleNamespace(groups=None, replica_set=None, pacer=None)
+    replication: Any = SimpleNamespace(groups=None, replica_set=None, pacer=None, client_activity=None)
     unused: Any = Unused()
     made = IndexService(context=context, replication=replication, router=router, claiming_writes=unused, quotas=unused)
     context.clock, made.catalogs._ask = router.clock, refuse_without_system_group

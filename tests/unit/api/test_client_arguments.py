@@ -76,6 +76,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "activity": {},
     "change": {},
     "plan": {"add": 1},
+    "plan_purge": {},
+    "purge": {},
     "decommission": {"node": "a"},
     "recommission": {"node": "a"},
     "remove_node": {"node": "a"},
