@@ -8,8 +8,8 @@ not be able to read the others, so such a cluster is upgraded with a full stop. 
 * It refuses the streams of earlier releases, which may have been down during that check (network_transport.py).
 * It neither joins nor admits them (`lowest_release_for`).
 
-The leader of the system group then raises the stored level to the minimum (cluster_upgrade.py). That needs all nodes,
-so serving does not wait for it. See docs/internals/cluster.md, "Feature levels".
+The leader of the system group then raises the stored level to the minimum (cluster_upgrade.py). That needs this
+release on all nodes, so serving does not wait for it. See docs/internals/cluster.md, "Feature levels".
 """
 
 import asyncio

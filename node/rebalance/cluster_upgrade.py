@@ -16,6 +16,7 @@ from ...ring.changes import TopologyChangeRefused, with_feature_level
 from ...ring.node import NodeDescriptor
 from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, NodeState, Topology
 from ..membership.feature_levels import FeatureLevels
+from ..membership.old_levels import lowest_release_for
 from ..membership.topology_follower import wait_until_adopted
 from ..own_records.topology_store import TopologyStore
 from ..replication.pending import NotLeader
@@ -79,7 +80,14 @@ class ClusterUpgrade:
                 "will never come back",
             )
         lowest, highest = min(levels.values()), max(levels.values())
-        wanted = max(topology.feature_level + 1, FEATURE_LEVEL_MIN)
+        if lowest < (needed := lowest_release_for(topology)) <= highest:
+            # 0.11.0 supports the minimum too. But its system group would refuse the logged changes that the stored
+            # level forbids, such as a quota at level 2, and differ from the other replicas from then on.
+            old = names_except(nodes, [node_id for node_id, level in levels.items() if level >= needed])
+            raise error_for(
+                Reason.CHANGE_REFUSED, f"an earlier release runs on {old}: restart all nodes with the new release first"
+            )
+        wanted = topology.feature_level + 1
         if lowest < wanted <= highest:
             old = names_except(nodes, [node_id for node_id, level in levels.items() if level >= wanted])
             raise error_for(

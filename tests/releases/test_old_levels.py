@@ -167,19 +167,28 @@ def test_the_way_through_0_11_works(tmp_path):
 
 
 @pytest.mark.exhaustive
-def test_an_old_node_that_returns_is_cut_off_until_it_is_upgraded(tmp_path):
-    """It does not keep the upgraded nodes from restarting."""
-    late, *upgraded = nodes = old_nodes(tmp_path, RELEASE_0_5)
+@pytest.mark.parametrize(
+    ("returning", "others", "level"),
+    [
+        pytest.param(RELEASE_0_5, RELEASE_0_5, 5, id="0.5.0"),
+        pytest.param(RELEASE_0_11, RELEASE_0_2, 2, id="0.11.0 at level 2"),
+    ],
+)
+def test_an_old_node_that_returns_is_cut_off_until_it_is_upgraded(returning, others, level, tmp_path):
+    """It does not keep the upgraded nodes from restarting. 0.11.0 would refuse the quota in the log at level 2."""
+    late, *upgraded = nodes = old_nodes(tmp_path, others)
+    late.release = returning
     with running_nodes(nodes), Client([node.grpc for node in upgraded], timeout=60) as client:
         stop(*nodes)
         start_as(None, *upgraded)
+        client.admin.set_quota("new/", 1_000)
         late.start()
+        wait_until(lambda: any("earlier release runs on node-1" in it.output for it in upgraded), "the level waits")
         wait_until(lambda: is_refused(late, by=upgraded[0]), "the old node is refused")
-        wait_until(lambda: any("8 is not supported by node-1" in node.output for node in upgraded), "the level waits")
         stop(upgraded[0])
         start_as(None, upgraded[0])
         client.set("key", "value")
-        assert format_of(late.data_dir) == 6
+        assert (stored_level(upgraded[0]), format_of(late.data_dir)) == (level, format_of_level(level))
 
         stop(late)
         start_as(None, late)
