@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ...api._internal.host.durability import write_durably
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.topology import FEATURE_LEVEL_MIN, SYSTEM_GROUP
 from ..datadir.verification import accept_engine, stage_accepted_position
 from ..own_records.known_members import stage_unseen_member
 from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
@@ -69,7 +69,7 @@ async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     can be repeated.
     """
     is_pending = is_plan_pending(node, plan)
-    node.folder.pin_level(plan.topology.effective_level)  # releases below the minimum would misread the modes
+    node.folder.pin_level(FEATURE_LEVEL_MIN)  # earlier releases would misread the modes. The start pins the rest
     if is_pending:
         for group in plan.groups:
             if group.task_for(node.identity.node_id) in (ReplicaTask.CREATE_EMPTY, ReplicaTask.DESTROY):
