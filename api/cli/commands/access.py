@@ -324,7 +324,7 @@ def parse_grants(text: str) -> "list[Grant]":
     if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
         raise UsageError(f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}")
     if mistake := why_no_prefix(prefix):
-        literal = "If keys do begin like that, pass a `Grant` to the Python client's `admin.change_access`"
+        literal = "If keys do begin like that, pass a `Role` with that `Grant` to `admin.change_access` in Python"
         raise UsageError(f"{text!r} would grant the prefix {prefix!r}: {mistake}. {literal}")
     if names.endswith(",") and not colon:
         raise UsageError(f"{text!r} ends with a comma: {GRANTS_NOTATION}")

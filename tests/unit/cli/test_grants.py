@@ -2,8 +2,10 @@
 
 import pytest
 
+from ringhold import Grant, Right, Role
 from ringhold.api.cli.commands.access import parse_grants
 from ringhold.api.cli.errors import UsageError
+from ringhold.api.client._core.access import change_access_request
 
 
 @pytest.mark.parametrize(
@@ -16,6 +18,13 @@ from ringhold.api.cli.errors import UsageError
 def test_a_list_is_not_taken_for_a_prefix(text: str) -> None:
     with pytest.raises(UsageError, match="separate grants only by spaces"):
         parse_grants(text)
+
+
+def test_the_advice_for_such_a_prefix_works() -> None:
+    with pytest.raises(UsageError, match="pass a `Role` with that `Grant`"):
+        parse_grants("read:a/,")
+    (operation,) = change_access_request((Role("reader", (Grant(Right.READ, b"a/,"),)),)).operations
+    assert operation.put_role.grants[0].prefix == b"a/,"
 
 
 def test_a_pattern_is_not_taken_for_a_prefix() -> None:
