@@ -452,6 +452,7 @@ def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
         ("POST access", "action=put_role&name=r&rights=fly", "unknown permission"),
         ("POST access", "action=put_role&name=r&rights=read:a/,+write:a/", "only by spaces"),
         ("GET records", "columns=items[0]", "would find nothing"),
+        pytest.param("GET records", "columns=a." + "9" * 5_000, "at most 256 bytes", id="a long column"),
         ("POST access", "&" * 100, "at most 24 fields"),
     ],
 )

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from .....api._internal.values.paths import why_other_notation
+from .....api._internal.values.paths import PATH_BYTES_MAX, why_other_notation
 from ....runtime.slices import with_pauses
 from ...rest.problems import malformed
 from ..record_table import COLUMNS_MAX, RecordTable, StoredRecord, plain_table, record_table
@@ -19,6 +19,8 @@ async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) 
     if len(names) > COLUMNS_MAX:
         raise malformed(f"a table has at most {COLUMNS_MAX} columns")
     for name in names:
+        if len(name.encode(errors="replace")) > PATH_BYTES_MAX:
+            raise malformed(f"the path of a column has at most {PATH_BYTES_MAX} bytes")
         if problem := why_other_notation(name):
             raise malformed(problem)
     return await with_pauses(record_table(records, names))
