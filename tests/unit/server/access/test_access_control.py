@@ -263,6 +263,26 @@ async def test_the_audit_log_has_whole_changes_and_their_outcomes(reason: str | 
     assert change.operations[-1].put_token.sha256 == b"x" * 32
 
 
+async def test_the_settings_of_the_history_need_the_right_to_change_the_cluster() -> None:
+    """A user who may only watch is refused. The audit log names the one who sets them, and the values."""
+    events: list[tuple[str, dict[str, Any]]] = []
+    access = access_control(RULES, lambda event, /, **figures: events.append((event, figures)))
+    change = cluster_pb2.ChangeRequest(operations=[{"history_s": 86_400}, {"history_bytes": 2**30}])
+    method, root = "ringhold.v1.Cluster/Change", plain_caller(SECRETS["root"])
+
+    async def run(_request, _deadline, _author):
+        return cluster_pb2.ChangeResponse(epoch=3)
+
+    with pytest.raises(AccessDenied, match=r"cluster\.change"):
+        authorize(access, method, change, plain_caller(SECRETS["shop"]))
+    authorize(access, method, change, root)
+    await access.run_change(METHODS[method], change, root, 0, run)
+    users = [(event, figures["user"]) for event, figures in events]
+    assert users == [("request_refused", "shop"), ("request_allowed", "root"), ("change_ended", "root")]
+    assert "history_s: 86400" in events[1][1]["operation"]
+    assert "history_bytes: 1073741824" in events[1][1]["operation"]
+
+
 async def test_the_audit_log_has_refusals_also_in_batches() -> None:
     """Repeated refusals are counted, not logged."""
     events: list[tuple[str, dict[str, Any]]] = []
