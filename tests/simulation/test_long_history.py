@@ -7,6 +7,7 @@ import pytest
 from simulation.checkers.stored_state import check_group, compare_replicas, rows_of_kind
 from simulation.world import machines
 from simulation.world.healing_cluster import HealingCluster, run
+from simulation.world.shared_device import SharedDevice
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import Compacted, Unsupported
@@ -202,5 +203,37 @@ def test_an_idle_partition_frees_its_history_when_the_size_is_lowered(monkeypatc
         assert await billing.check_replicas() == 64
         with pytest.raises(Compacted, match=r"have filled its history.* cluster set history_bytes="):
             await billing.consume()
+
+    run_billing(scenario)
+
+
+@pytest.mark.parametrize("full", [pytest.param(1, marks=pytest.mark.exhaustive), 3])
+def test_a_lower_size_cures_disks_that_the_history_has_filled(full: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Deleting the records does not. A single full node gets no entries, so it needs the others' shorter history."""
+    monkeypatch.setattr(history, "STEP_BYTES", 256 * KIB)
+
+    async def scenario(billing: Billing, cluster: HealingCluster) -> None:
+        async def mutate(request: object) -> None:
+            deadline = cluster.machine("n3").clock.now() + 20
+            await cluster.run_on("n3", lambda node: node.gateway.mutate(request, deadline))
+
+        def count_full() -> int:
+            return sum(machine.node.replication.admission.reserve.is_short for machine in cluster.machines)
+
+        await cluster.change(history_bytes=100 * MIB)
+        await billing.leave()
+        for _ in range(40):
+            await mutate(kv_pb2.SetRequest(key=b"billing/large", value=bytes(50 * KIB)))
+        await pass_time(10)
+        for machine in cluster.machines[:full]:
+            SharedDevice([machine], -machines.DISK_RESERVE_BYTES - 100 * KIB)
+        await pass_time(3)
+        await mutate(kv_pb2.DeleteRequest(key=b"billing/large"))
+        await pass_time(10)
+        assert count_full() == full
+        await cluster.change(history_bytes=MIB)
+        await cluster.wait_until(lambda: not count_full())
+        await billing.write(1)
+        await billing.check_replicas()
 
     run_billing(scenario)

@@ -1,21 +1,20 @@
 """Healing, joins and decommissions wait for disk space, say so, and go on when it is there (P22)."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 
 import pytest
 from simulation.world import seams
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
-from simulation.world.machines import DISK_RESERVE_BYTES, Machine
+from simulation.world.machines import DISK_RESERVE_BYTES
 from simulation.world.patches import patched
-from support.fake_device import FakeDevice
+from simulation.world.shared_device import SharedDevice
 from support.memory_engine import MemoryEngine
 from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.storage.engine import EngineStats
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
@@ -29,25 +28,6 @@ RECORDS, KEY_BYTES, ENTRIES = 160, 900, 32
 @pytest.fixture(autouse=True)
 def fast_copies(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simulation.world.machines.SNAPSHOT_BYTES_PER_S_MAX", 2_000_000)
-
-
-class SharedDevice(FakeDevice):
-    """The device of these machines. It has `room_bytes` for moves, until their engines grow."""
-
-    def __init__(self, machines: Sequence[Machine], room_bytes: int) -> None:
-        self._machines = machines
-        self.free_bytes_min = 2 * DISK_RESERVE_BYTES + room_bytes
-        super().__init__(self.free_bytes_min, self._used_bytes() + self.free_bytes_min)
-        for machine in machines:
-            machine.device.disk_space = self.disk_space  # a running node keeps its device
-
-    def _used_bytes(self) -> int:
-        return sum(machine.engine.stats().disk_bytes for machine in self._machines)
-
-    async def disk_space(self) -> DiskSpace:
-        self.free_bytes = max(0, self.total_bytes - self._used_bytes())
-        self.free_bytes_min = min(self.free_bytes_min, self.free_bytes)
-        return DiskSpace(self.free_bytes, self.total_bytes)
 
 
 async def load(cluster: FaultFreeCluster) -> None:
