@@ -1,5 +1,6 @@
 """Unique indexes on simulated nodes: their builds, and the collection of void claims (P16)."""
 
+import asyncio
 import json
 
 import pytest
@@ -10,7 +11,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DuplicateValue, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
-from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
 from ringhold.node.indexes import build_pace, builder, bulk_claims, claim_collector, free_claims
 from ringhold.node.indexes.bulk_claims import BulkClaims
@@ -300,6 +301,80 @@ async def test_a_page_of_long_entries_reads_few_that_it_does_not_use(monkeypatch
         await store(node := made.node(0), {b"{p}%d" % number: f"{number:0200}" for number in range(40)})
         assert ((await built(node)).state, claims_on(node)) == (INDEX_STATE_READY, 40)
         assert len(read) <= 50
+
+
+async def move_replicas(made):
+    node = made.node(0)
+    change = cluster_pb2.ChangeRequest(operations=[{"decommission": "n4"}])
+    await node.rebalancing.admin_commands.execute(change, soon(node))
+    await eventually(lambda: all(map(node.groups.is_healthy, range(PARTITIONS + 1))), 120)
+    return b"k0"
+
+
+async def delete_range_and_reuse(made):
+    node, request = made.node(0), kv_pb2.DeleteRangeRequest(prefix=b"k0")
+    while token := (await node.gateway.delete_range(request, soon(node))).next_page_token:
+        request.page_token = token
+    await store(node, {b"heir": "v0"})
+    return b"heir"
+
+
+async def delete_and_restore(made):
+    await store(node := made.node(0), {b"k0": None})
+    prepare = backups_pb2.PrepareRestoreRequest(revisions=[99], restore_id=bytes(16))
+    await node.backups.prepare_restore(prepare, soon(node))
+    record = {"key": b"heir", "value": b'{"a": "v0"}', "version": 99, "create_version": 99}
+    answer = await node.backups.restore(backups_pb2.RestoreRecordsRequest(records=[record]), soon(node), None)
+    assert not answer.failures
+    return b"heir"
+
+
+async def drop_and_create_again(made):
+    await (node := made.node(0)).indexes.drop(indexes_pb2.DropIndexRequest(name="i"), soon(node))
+    await settled(node)
+    await store(node, {b"k0": None, b"heir": "v0"})
+    await create(node)
+    return b"heir"
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("has_twin", [False, True])
+@pytest.mark.parametrize("event", [move_replicas, delete_range_and_reuse, delete_and_restore, drop_and_create_again])
+@virtual_time
+async def test_pages_may_be_outdated_when_their_claims_are_taken(monkeypatch, event, has_twin):
+    """The event comes after all entries were read, and returns the key that has the value v0 then."""
+    async with cluster(4) as made:
+        await store(node := made.node(0), (values := numbered(12)) | ({b"twin": "v1"} if has_twin else {}))
+        is_over, take_all = asyncio.Event(), BulkClaims._take_free_claims
+
+        async def take_late(self, pages):
+            if event is drop_and_create_again and not is_over.is_set():  # a drop waits for the round
+                late.append(asyncio.create_task(repeat(self, pages)))
+                raise keys_locked()
+            await is_over.wait()
+            return await take_all(self, pages)
+
+        async def repeat(self, pages):
+            await is_over.wait()
+            for page in pages:
+                for held in page.held:
+                    deadline = self._context.clock.now() + build_pace.CLAIMING_S_MAX
+                    await self.requests.take(group_of_claim(held[0], PARTITIONS), [held], deadline)
+
+        late = []
+        monkeypatch.setattr(BulkClaims, "_take_free_claims", take_late)
+        await create(node)
+        await pass_time(1)
+        holder = await event(made)
+        is_over.set()
+        await asyncio.gather(*late)
+        (index,) = await settled(node)
+        assert (index.state, index.records_failed) == ((INDEX_STATE_FAILED, 1) if has_twin else (INDEX_STATE_READY, 0))
+        if has_twin:
+            await store(node, {b"twin": None})
+            assert (await built(node)).state == INDEX_STATE_READY
+        assert [await holder_of(node, text) for text in values.values()] == [holder, *list(values)[1:]]
+        assert await damage_on(node) == []
 
 
 @pytest.mark.parametrize("ending", ["space", "drop"])
