@@ -39,7 +39,7 @@ def purge_files(
         elif plan.history_changes:
             confirm_or_fail(f"{loss_text(plan)} Purge?", "nothing was purged")
         with purge_progress() as report:
-            plan = client.admin.purge(progress=report)
+            plan = client.admin.purge(on_progress=report)
     options.show(purge_view(plan, f"purged {count_text(plan.nodes, 'node')}"))
 
 

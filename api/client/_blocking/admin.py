@@ -182,17 +182,19 @@ class Admin:
         return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
 
     def purge(
-        self, *, progress: Callable[[PurgeProgress], object] | None = None, timeout: Duration | None = None
+        self, *, on_progress: Callable[[PurgeProgress], object] | None = None, timeout: Duration | None = None
     ) -> PurgePlan:
         """Returns when no node has a file with a value that was deleted, overwritten or expired before the call.
 
         It drops the change history, and every node rewrites its files. That takes from seconds to hours, and `timeout`
-        applies to each of its requests. `progress` is called about twice a second. Backups and standbys keep their
-        copies.
+        applies to each of its requests. `on_progress` is called about twice a second. Backups and standbys keep
+        their copies.
 
         Raises Conflict (PURGE_BLOCKED) if a node is down, lacks disk space or keeps an old copy of its data. After any
         error, some values may remain, and it is safe to call it again.
         """
+        if on_progress is not None and not callable(on_progress):
+            raise wrong_type("on_progress", "a function of the progress", on_progress)
         plan = self._run(self._core.bulk_read(BeginPurgeRequest(), timeout))
         token, failures = plan.token, 0
         while token:
@@ -204,8 +206,8 @@ class Admin:
                 time.sleep(PURGE_PAUSE_S)
                 continue
             token, failures = answer.token, 0
-            if progress is not None:
-                progress(wire.result_of(PurgeProgress, answer))
+            if on_progress is not None:
+                on_progress(wire.result_of(PurgeProgress, answer))
         return wire.result_of(PurgePlan, plan, lagging_watchers=dict(plan.lagging_watchers))
 
     def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:

@@ -53,7 +53,7 @@ def in_rows(cluster: ModelCluster, names: list[str]) -> list[str]:
 
 async def purge_until_it_waits(client: AsyncClient, what: str) -> "asyncio.Future[Any]":
     waits: list[str] = []
-    purging = asyncio.ensure_future(client.admin.purge(progress=lambda progress: waits.extend(progress.waiting_for)))
+    purging = asyncio.ensure_future(client.admin.purge(on_progress=lambda progress: waits.extend(progress.waiting_for)))
     async with asyncio.timeout(30):
         while sum(what in each for each in waits) < 10:
             assert not purging.done(), purging.result()
@@ -135,7 +135,7 @@ async def test_a_purge_fails_for_a_node_that_stays_down(monkeypatch: pytest.Monk
 
         for _ in range(2):
             with pytest.raises(Conflict, match=f"{victim.name} does not answer") as refused:
-                await client.admin.purge(progress=crash)
+                await client.admin.purge(on_progress=crash)
             assert (refused.value.reason, refused.value.details["nodes"]) == ("PURGE_BLOCKED", victim.name)
 
 

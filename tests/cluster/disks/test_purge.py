@@ -82,7 +82,7 @@ async def test_a_cluster_keeps_no_deleted_value(tmp_path: Path, engine: str) -> 
                         victim.start()
 
                 was_killed: list[bool] = []
-                purging = asyncio.ensure_future(client.admin.purge(progress=kill_once))
+                purging = asyncio.ensure_future(client.admin.purge(on_progress=kill_once))
                 count = 0
                 while not purging.done():
                     await asyncio.gather(*(client.increment(f"counter/{number}") for number in range(8)))
