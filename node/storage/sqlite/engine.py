@@ -125,10 +125,12 @@ class SqliteEngine:
 
     def reusable_bytes(self) -> int:
         """The free pages of the file, and the second file of a rewrite, which is given up if space becomes short."""
+        return self._file.reader.pragma("freelist_count") * PAGE_BYTES + self._second_file_bytes()
+
+    def _second_file_bytes(self) -> int:
         rewrite = self._maintenance.rewrite
         other = self._replaced if rewrite is None else rewrite.target
-        other_bytes = 0 if other is None else self._bytes_of(f"{other.path.name}*")
-        return self._file.reader.pragma("freelist_count") * PAGE_BYTES + other_bytes
+        return 0 if other is None else self._bytes_of(f"{other.path.name}*")
 
     def allow_format(self, version: int) -> None:
         if version >= LARGE_VALUES_FORMAT:
@@ -139,7 +141,8 @@ class SqliteEngine:
             return await self._take_step()
 
     def purge_bytes(self) -> int:
-        return rewrite_bytes(self._used_bytes())
+        """A purge first deletes the second file of an earlier rewrite, such as that of a purge that was stopped."""
+        return max(0, rewrite_bytes(self._used_bytes()) - self._second_file_bytes())
 
     async def purge(self) -> AsyncGenerator[PurgeStep, None]:
         """Rewrite the file. Nothing else is certain: SQLite leaves old bytes in free pages, and within used ones."""

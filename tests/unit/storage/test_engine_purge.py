@@ -126,6 +126,17 @@ async def test_a_purge_after_an_abandoned_one_begins_anew(engine: Engine, tmp_pa
     assert await asyncio.to_thread(search_copy, tmp_path, ["live 0", *DEAD]) == {}
 
 
+async def test_the_copy_of_a_stopped_purge_is_room_for_the_next(tmp_path: Path) -> None:
+    """Otherwise a disk with room for one rewrite would refuse to start again."""
+    with closing(opened("sqlite", tmp_path)) as engine:
+        engine.write(WriteBatch({b"%05d" % number: bytes(1_000) for number in range(ROWS)}))
+        needed = engine.purge_bytes()
+        async with aclosing(engine.purge()) as steps:
+            while (await anext(steps)).share_done < 0.5:
+                pass
+        assert engine.purge_bytes() < needed * 2 // 3
+
+
 @pytest.mark.exhaustive
 async def test_a_purge_fails_on_a_full_disk(engine: Engine, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The engine keeps its rows, and the next purge succeeds once there is space."""
