@@ -1,10 +1,12 @@
 """The files of a data directory that can hold records, but do not belong to its engine. A purge must know them."""
 
 import asyncio
+import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
+from ...api._internal.host.durability import sync_file
 from ...api._internal.local.locks import LOG_FILE
 from ..storage.directory_lock import FolderError
 from .directory import read_identity
@@ -51,8 +53,9 @@ class DirectoryLeftovers:
         return sorted(str(path) for path in copies if path.is_dir())
 
     def _empty_log(self) -> None:
-        with suppress(FileNotFoundError), (self._folder / LOG_FILE).open("r+b") as log:
-            log.truncate()
+        with suppress(FileNotFoundError):
+            os.truncate(self._folder / LOG_FILE, 0)
+            sync_file(self._folder / LOG_FILE)
 
 
 def is_of_removed_node(folder: Path) -> bool:
