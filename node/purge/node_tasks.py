@@ -8,12 +8,15 @@ from math import ceil
 from ...api.limits import MIB
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
-from ..datadir.disk_space import COPY_FLOOR_PERCENT
+from ..datadir.disk_space import CHECK_INTERVAL_S, COPY_FLOOR_PERCENT
 from ..datadir.leftovers import Leftovers
 from ..replication.replication import Replication
 from ..scrub.scrubber import Scrubber
 from ..storage.engine import PurgeFailed
 from .jobs import Job, Obstacle
+
+SPACE_WAIT_S = 3 * CHECK_INTERVAL_S
+"""The measured free space may still count a second file that another purge, or a node of the host, has just deleted."""
 
 
 class NodeTasks:
@@ -32,16 +35,26 @@ class NodeTasks:
     async def check(self) -> None:
         """Raises Obstacle if a purge could not end on this node."""
         await self._check_copies()
-        reserve = self._replication.admission.reserve
-        floor = reserve.bytes * COPY_FLOOR_PERCENT // 100 + reserve.compaction_bytes + reserve.reserved_bytes
-        missing = self._engine.purge_bytes() + floor - reserve.space.free_bytes
-        if missing > 0 and reserve.space.total_bytes:  # 0 until the device is checked, and the engine checks it too
+        if missing := self._missing_bytes():
             raise Obstacle(f"needs {ceil(missing / MIB)} MiB more free disk space to rewrite its files: add space")
+
+    def _missing_bytes(self) -> int:
+        reserve = self._replication.admission.reserve
+        if not reserve.space.total_bytes:  # the device is not checked yet, and the engine checks it too
+            return 0
+        floor = reserve.bytes * COPY_FLOOR_PERCENT // 100 + reserve.compaction_bytes + reserve.reserved_bytes
+        return max(0, self._engine.purge_bytes() + floor - reserve.space.free_bytes)
 
     async def _check_copies(self) -> None:
         if copies := await self._leftovers.copies():
             names = ", ".join(copies)
             raise Obstacle(f"keeps old data in {names}: when `ringhold health` succeeds, delete that")
+        if kept := self._replica_set.kept_groups - {SYSTEM_GROUP}:  # no leader may ever replace them
+            raise Obstacle(
+                f"keeps the records of a lost replica of partition {partition_of_group(min(kept))}: see "
+                "docs/operate/disaster-recovery.md#salvage-a-corrupt-replica. If it still does when `ringhold health` "
+                "succeeds, remove the node and destroy its disk"
+            )
         if self._scrubber.comparison.differences:
             raise Obstacle("has found replicas that differ: see docs/operate/troubleshoot.md#replicas-differ")
 
@@ -88,6 +101,8 @@ class NodeTasks:
         """
         await job.wait_while(self._rewriting.locked, "another purge")
         async with self._rewriting:
+            if self._missing_bytes():
+                await job.wait("free disk space", SPACE_WAIT_S)
             while what := self._unsettled(marks) or self._compact_logs(marks) or self._stale_duplicates():
                 await job.wait(what)
             self._scrubber.forget_keys()

@@ -69,11 +69,13 @@ class PartitionTasks:
             f"the removal of expired records in {self._place}",
         )
         # A build has the key of its next record, and may be about to log entries that it read long ago.
-        await self._job.wait_while(
-            lambda: self._machine.state.has_unfinished_index or self._machine.state.survey_position,
-            f"the build or the drop of an index in {self._place}",
-        )
+        await self._job.wait_while(self._is_indexing, f"the build or the drop of an index in {self._place}")
         return self._machine.state.applied_index
+
+    def _is_indexing(self) -> bool:
+        """A survey stands still once the last index is dropped. Then `forget` removes its position."""
+        state = self._machine.state
+        return state.has_unfinished_index or bool(state.survey_position and state.catalog_stamp)
 
     async def collect_claims(self) -> int:
         """Remove every void claim. All partitions must have settled, because claims name their records."""

@@ -103,6 +103,11 @@ class ReplicaSet:
         """The groups whose destroyed replica still has data in the engine."""
         return [*self._deleting, *self._kept]
 
+    @property
+    def kept_groups(self) -> frozenset[int]:
+        """Those of the `undeleted_groups` whose data stays until a leader replaces the replica."""
+        return frozenset(self._kept)
+
     def replica_id(self, group: int) -> int | None:
         """The id of the local replica of the group; None if there is none."""
         replica = self.replicas.get(group)

@@ -117,6 +117,7 @@ class DeclaredIndexes:
     def forget_keys(self, staged: StagedBatch) -> None:
         """Forget which records have failed a build, and where it has stopped, for a purge. Their number stays."""
         if not self._state.catalog_stamp:
+            self._state.survey_position = b""  # of a survey whose indexes were dropped, so it may begin anew
             return
         stored = load_copy(staged, self._group).stored
         ended = [each for each in stored.indexes if each.state not in (BUILDING, DROPPING)]

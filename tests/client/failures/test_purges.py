@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from model.cluster import ModelCluster
@@ -25,13 +26,16 @@ from support.simulated_cluster import cluster as simulated_cluster
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AsyncClient, Conflict, InvalidRequest, RingholdError
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
 from ringhold.node.purge import coordinator
+from ringhold.node.purge.node_tasks import NodeTasks
 from ringhold.node.purge.position import STAGES, Position
 from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.storage.keyspace import Bounds
 from ringhold.ring.feature_levels import PURGE_LEVEL
+from ringhold.ring.topology import group_of_partition
 
 pytestmark = pytest.mark.long
 
@@ -151,6 +155,84 @@ async def test_a_purge_checks_the_free_space_first(monkeypatch: pytest.MonkeyPat
             await client.admin.purge()
         monkeypatch.setattr(engine, "purge_bytes", lambda: free_bytes // 2)
         await client.admin.purge()
+
+
+@virtual_time
+async def test_space_that_was_just_freed_counts() -> None:
+    """The last measurement may be from before the previous node of the host deleted its old file."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        reserves = [machine.node.replication.admission.reserve for machine in cluster.leader_first(b"k")]
+        rewrite_files = NodeTasks.rewrite_files
+
+        async def after_a_stale_measurement(tasks: NodeTasks, *arguments: Any) -> None:
+            for reserve in reserves:
+                reserve.space = reserve.space._replace(free_bytes=reserve.bytes)
+            await rewrite_files(tasks, *arguments)
+
+        with patch.object(NodeTasks, "rewrite_files", after_a_stale_measurement):
+            assert (await client.admin.purge()).nodes == 3
+
+
+@virtual_time
+async def test_a_purge_names_a_lost_replica_whose_records_are_kept() -> None:
+    """It would wait forever if no leader replaces the replica."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        await client.set("k", "x")
+        follower, partition = cluster.leader_first(b"k")[-1], (await client.admin.explain("k")).partition
+        await pass_time(1)
+        follower.node.replication.replica_set.destroy_replica(group_of_partition(partition), "its vote is missing")
+        follower.node.replication.replica_set.keep_if_lost(group_of_partition(partition))
+        with pytest.raises(Conflict, match=f"{follower.name} keeps .* lost replica of partition {partition}"):
+            await client.admin.purge()
+        await pass_time(30)  # here, the leader does replace it
+        assert (await client.admin.purge()).nodes == 3
+
+
+@virtual_time
+async def test_a_survey_whose_indexes_were_dropped_delays_no_purge() -> None:
+    """Nothing continues it, and its position is a key."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        await client.set("k", "x")
+        group = group_of_partition((await client.admin.explain("k")).partition)
+        await pass_time(1)
+        for machine in cluster.leader_first(b"k"):
+            machine.node.replication.groups.state_machine(group).state.survey_position = secret("surveyed").encode()
+        await client.set("k", "y")
+        assert in_rows(cluster, ["surveyed"])
+        async with asyncio.timeout(15):
+            await client.admin.purge()
+        assert not in_rows(cluster, ["surveyed"])
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("kind", [ClusterMode.KIND_FROZEN, ClusterMode.KIND_STANDBY])
+@virtual_time
+async def test_two_purges_at_once_clear_a_cluster_that_takes_no_writes(kind: "ClusterMode.Kind") -> None:
+    """Its void claims and its history go too."""
+    async with cluster_with_watches() as cluster, cluster.client() as client:
+        await plant(client)
+        assert {"unique", "watched"} <= kinds_of(in_rows(cluster, names_of(KINDS)))
+        await client.admin.backups.change_mode(ClusterMode(kind=kind, step=1, request_id=bytes(16), stops_expiry=True))
+        async with asyncio.timeout(60):
+            await asyncio.gather(client.admin.purge(), client.admin.purge())
+        assert in_rows(cluster, [*names_of(KINDS), LIVE]) == [LIVE]
+
+
+@pytest.mark.exhaustive
+@virtual_time
+async def test_steady_writes_with_previous_values_and_an_abandoned_backup_only_delay_a_purge() -> None:
+    """It waits for the lease, and for the outcomes so far but not for later ones."""
+    async with crashing_cluster() as cluster, cluster.client() as client:
+        await client.set("k", secret("previous"))
+        await client.admin.backups.begin(begins_journal=True)
+        await client.set("k", "new", return_previous=True)
+        purging = asyncio.ensure_future(client.admin.purge())
+        async with asyncio.timeout(DEDUPE_WINDOW_MS / 1000 + 90):
+            while not purging.done():
+                await client.set("k", "new", return_previous=True)
+                await pass_time(5)
+        assert purging.result().nodes == 3
+        assert not in_rows(cluster, ["previous"])
 
 
 @virtual_time
