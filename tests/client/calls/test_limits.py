@@ -1,5 +1,7 @@
 """Input beyond a limit of docs/reference/limits.md is refused with that limit and its key, and fails nothing else."""
 
+import asyncio
+import json
 import tracemalloc
 from dataclasses import dataclass
 from typing import Any
@@ -66,10 +68,35 @@ async def test_a_single_write_and_a_transaction_name_the_limit_and_the_key():
             assert (refused.value.reason, "'culprit'" in refused.value.message) == ("VALUE_TOO_LARGE", True)
         with pytest.raises(InvalidRequest, match=r"1048576.*'culprit'"):
             await client.transact().then(Set("a", "1"), Set("culprit", bytes(MIB + 1))).commit()
-        with pytest.raises(InvalidRequest, match="3145728"):
+        with pytest.raises(InvalidRequest, match="the default limit is 3,145,728"):
             await client.transact().then(*[Set("a", bytes(MIB))] * 9).commit()
         with pytest.raises(InvalidRequest, match=r"'culprit.*4096"):
             await client.get("culprit" + "k" * 5 * MIB)
+
+
+@virtual_time
+async def test_a_limit_that_only_the_partition_can_check_names_the_key_once():
+    async def in_transaction(txn):
+        txn.set("a", "1")
+        txn.set("culprit", unindexable)
+
+    unindexable = json.dumps({"name": "v" * 2 * KIB})
+    async with client_of(value_bytes_max=4 * KIB) as client:
+        await client.create_index("by_name", fields=["name"], prefix="")
+        await client.set("culprit", json.dumps({"a": "v" * 3 * KIB}))
+        for write, limit in ((Set("culprit", unindexable), "1024"), (Patch("culprit", {"b": "v" * 3 * KIB}), "4096")):
+            errors = [(await client.batch([Set("a", "1"), write], raise_on_error=False))[1]]
+            calls = [
+                client.transact().then(Set("a", "1"), write).commit(),
+                client.transact().when(Compare("b", exists=True)).then(Get("b")).otherwise(write).commit(),
+            ]
+            if isinstance(write, Set):
+                calls += [client.set(write.key, write.value), client.transaction(in_transaction)]
+            else:
+                calls += [client.patch(write.key, write.merge, return_record=each) for each in (False, True)]
+                calls += [client.query({"a": {"$exists": True}}, allow_scan=True).patch_first(write.merge)]
+            errors += await asyncio.gather(*calls, return_exceptions=True)
+            assert [(limit in str(each), str(each).count("'culprit'")) for each in errors] == [(True, 1)] * len(errors)
 
 
 @virtual_time
