@@ -10,12 +10,20 @@ from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api.client._async.aggregates import fetch_aggregate
 from ringhold.api.client._core.query_pages import criteria_of
 
-from .aggregates import Invalid, Question
+from .aggregates import CLOCKS, Invalid, Question
 from .calls import Session
 from .filters import matches, maybe_filter
 from .query_calls import QuietQuery
-from .reference import Model, Refused
+from .record_calls import Set
+from .reference import Model, Refused, encoded
 from .worlds import INDEX_VALUES, PREFIXES, Palette, World
+
+ZONES = ("", ":zone=Europe/Berlin", ":zone=Asia/Kathmandu", ":zone=Australia/Lord_Howe")
+TIMES = (
+    *("2026-10-25T00:59:59.5Z", "2026-10-25T00:59:00Z", "2026-10-25T01:00:00Z", "2026-10-25T02:14:00+01:00"),
+    *("2026-04-04T14:59:00Z", "2026-04-04T15:10:00Z", "2026-10-03T15:45:10Z", "2026-10-25T02:30:00", "2026-10-25", 5),
+)
+"""Around the changes of the clocks in the ZONES. The last three lack an offset or are no times."""
 
 
 @dataclass(frozen=True, repr=False)
@@ -60,3 +68,12 @@ class Aggregate(QuietQuery):
             return repr(self.question.answer(each for each in values if matches(self.filter, each)))
         except Invalid:
             return Refused("RECORD_NOT_AGGREGATABLE")
+
+
+def draw_by_the_clock(palette: Palette) -> list[Set | Aggregate]:
+    """Gives a time to each record, and then aggregates them by hours and minutes."""
+    dice = palette.dice
+    writes = [Set(key, encoded({"n": dice.randint(1, 9), "at": dice.choice(TIMES)})) for key in palette.keys]
+    fields = [f"at:{period}{dice.choice(ZONES)}" for period in CLOCKS]
+    measures = ("$sum", "n"), (dice.choice(("$min", "$max")), dice.choice(fields))
+    return [*writes, *(Aggregate(Question(measures, (each,), dice.chance(0.8)), b"") for each in fields)]

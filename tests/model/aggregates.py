@@ -6,9 +6,11 @@ Results are compared in the form of `ordered`, in which equal numbers are equal 
 import random
 import re
 from collections.abc import Iterable, Sequence
+from datetime import UTC, datetime, timedelta
 from decimal import Context, Decimal
 from fractions import Fraction
 from typing import Any, NamedTuple
+from zoneinfo import ZoneInfo
 
 from .filters import ABSENT, NUMBER, exact
 
@@ -16,6 +18,9 @@ NULL = (0,)
 OPERATORS = ("$count", "$sum", "$sum", "$avg", "$min", "$max")
 MODEL_FIELDS = ("u", "n", "n", "n:number", "n:number", "t", "o", "o.x", "o.x:was=y:default=2", "missing")
 """They fit the documents of worlds.py."""
+
+CLOCKS = {"hour": "%F %H %z", "minute": "%F %R %z"}
+"""What the clocks show throughout a period."""
 
 
 class Invalid(Exception):
@@ -92,17 +97,34 @@ class Question(NamedTuple):
 
 def cell_of(document: dict[str, Any], operator: str, field: str) -> tuple[Any, ...]:
     path, *options = field.split(":")
-    found = value_at(document, path.split("."), dict(each.split("=") for each in options if "=" in each))
+    settings = dict(each.split("=") for each in options if "=" in each)
+    found = value_at(document, path.split("."), settings)
     if found is ABSENT or found is None:
         return NULL
     if operator == "$count":
         return ordered(True)
+    if options and options[0] in CLOCKS:
+        return ordered(first_moment(found, CLOCKS[options[0]], settings.get("zone")))
     if "number" in options and isinstance(found, str) and re.fullmatch(NUMBER, found):
         found = Decimal(found)
     cell = ordered(found)
     if ("number" in options or operator in ("$sum", "$avg")) and cell[0] != ordered(0)[0]:
         raise Invalid
     return cell
+
+
+def first_moment(stored: Any, clock: str, zone_name: str | None) -> datetime:
+    """Goes back from a time for as long as the clock shows the same. Raises Invalid."""
+    if not isinstance(stored, str) or ":" not in stored:
+        raise Invalid
+    moment, zone = datetime.fromisoformat(stored), ZoneInfo(zone_name or "UTC")
+    if moment.tzinfo is None and zone_name is None:
+        raise Invalid
+    start = moment.replace(second=0, microsecond=0, tzinfo=moment.tzinfo or zone).astimezone(UTC)
+    shown = start.astimezone(zone).strftime(clock)
+    while (earlier := start - timedelta(minutes=1)).astimezone(zone).strftime(clock) == shown:
+        start = earlier
+    return start
 
 
 def value_at(found: Any, path: Sequence[str], options: dict[str, str]) -> Any:
@@ -124,6 +146,8 @@ def ordered(value: Any) -> tuple[Any, ...]:
     """Sorts as MongoDB does. Raises Invalid."""
     if value is None:
         return NULL
+    if isinstance(value, datetime):
+        return 6, value.astimezone(UTC).isoformat()
     if isinstance(value, bool):
         return 5, value
     if isinstance(value, list):

@@ -499,6 +499,33 @@ class Swap(Call):
 
 
 @dataclass(frozen=True, repr=False)
+class PatchInFunction(Call):
+    """A transaction by a function, whose patch the client applies to what it has read."""
+
+    seconds_max = 5.0  # it pauses after conflicts
+
+    patch: Patch
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        return cls(replace(Patch.draw(palette), condition=None))
+
+    async def send(self, session: Session) -> Any:
+        options = self.patch.arguments()
+        key, merge, _ = map(options.pop, ("key", "merge", "if_version"))
+        return await session.client.transaction(lambda transaction: transaction.patch(key, merge, **options))
+
+    def expect(self, model: Model, world: World) -> Any:
+        try:
+            self.patch.change(model.copy())
+        except Refused as refused:  # the nodes get a Set, which may be too large, and may meet a frozen cluster first
+            too_large = ["VALUE_TOO_LARGE"] * ("RECORD_NOT_PATCHABLE" in refused.args)
+            raise Refused(*refused.args, *too_large, *["READ_ONLY"] * model.is_read_only) from None
+        model.check_writable()
+        self.patch.change(model)
+
+
+@dataclass(frozen=True, repr=False)
 class Update(Call):
     """`update` with a function that counts a number up to 9, and replaces anything else by `value`."""
 

@@ -10,7 +10,7 @@ from simulation.world.loop import simulate
 
 from ringhold import RingholdError
 
-from .aggregate_calls import Aggregate
+from .aggregate_calls import Aggregate, draw_by_the_clock
 from .backup_calls import ChangeMode, Purge, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
@@ -19,13 +19,14 @@ from .guarded_calls import Tally
 from .patch_calls import DeleteQuery, PatchFirst, PatchMatches
 from .planned_calls import PLANNED_CALLS
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
-from .record_calls import MUTATIONS, RECORD_CALLS, Batch, GetMany, SetMany, Transact, bound
+from .record_calls import MUTATIONS, RECORD_CALLS, Batch, GetMany, PatchInFunction, SetMany, Transact, bound
 from .reference import EXPIRY_LATE_S, Within
 from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 
 STEPS = 50
 FOLLOWED_CHANCE = 0.35
 TALLIED_CHANCE = 0.3
+TIMED_CHANCE = 0.3
 PURGED_SEEDS = 14
 """One in this many seeds ends with a purge, which waits minutes for outcomes."""
 SLOW_DISKS_FACTOR = 10
@@ -92,13 +93,20 @@ def draw_steps(world: World) -> list[Step]:
     own_dice = Dice(f"freezes {world.seed}")
     if own_dice.chance(FOLLOWED_CHANCE) and not world.has_slow_disks:
         steps = list(with_points_and_freezes(steps, replace(palette, dice=own_dice), call_s))
-    many_dice = Dice(f"set_many {world.seed}")
-    for _ in range(many_dice.choice((0, 2, 4))):
-        own = replace(palette, dice=many_dice)
-        rival = Start(own.one_of(MUTATIONS), round(many_dice.uniform(0, call_s), 4))
-        steps.insert(many_dice.randint(3, len(steps)), (Start(SetMany.draw(own)), rival)[: many_dice.randint(1, 2)])
+    insert_with_rivals(steps, SetMany, replace(palette, dice=Dice(f"set_many {world.seed}")), call_s)
+    insert_with_rivals(steps, PatchInFunction, replace(palette, dice=Dice(f"txn.patch {world.seed}")), call_s)
+    if (clock_dice := Dice(f"clocks {world.seed}")).chance(TIMED_CHANCE):
+        steps += [(Start(call),) for call in draw_by_the_clock(replace(palette, dice=clock_dice))]
     purges = [(Start(Purge()),)] if world.seed % PURGED_SEEDS == PURGED_SEEDS - 1 else []
     return [*steps, (Start(ReadWatches()),), *purges]
+
+
+def insert_with_rivals(steps: list[Step], kind: type[Call], palette: Palette, call_s: float) -> None:
+    """Adds a few calls of one kind. Half of them overlap with another write."""
+    dice = palette.dice
+    for _ in range(dice.choice((0, 2, 4))):
+        rival = Start(palette.one_of(MUTATIONS), round(dice.uniform(0, call_s), 4))
+        steps.insert(dice.randint(3, len(steps)), (Start(kind.draw(palette)), rival)[: dice.randint(1, 2)])
 
 
 def with_tallies(steps: Sequence[Step], palette: Palette, call_s: float) -> Iterator[Step]:
