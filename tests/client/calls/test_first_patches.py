@@ -31,8 +31,10 @@ async def test_workers_share_a_query_and_get_each_record_once_in_its_order(sourc
 
         await asyncio.gather(*(work() for _ in range(4)))
         stored = [each async for each in query(TAKEN, order_by="-rank")]
+        # A worker that had to queue ends its turn before it returns, so only the TTLs show the order of the writes.
+        assert list(map(rank_of, sorted(stored, key=lambda it: it.ttl_s))) == [5, 4, 3, 2, 1]
+        taken.sort(key=rank_of, reverse=True)
         assert [(it.key, it.value, it.version) for it in taken] == [(it.key, it.value, it.version) for it in stored]
-        assert list(map(rank_of, taken)) == [5, 4, 3, 2, 1]
         assert all(each.ttl_s for each in (*taken, *stored))
         assert (await query(TAKEN).aggregate({"tries": {"$sum": "tries"}}))["tries"] == 5
 
