@@ -11,7 +11,7 @@ from typing import Any, cast
 import grpc
 from support.call_server import dispatcher_of
 from support.events import ignore_level
-from support.rest import Unused, refuse_without_system_group
+from support.rest import Unused, indexes_without_catalog, refuse_without_system_group
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
@@ -19,7 +19,6 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
 from ringhold.node.admin.activity import ActivityCollector, ActivityLog
 from ringhold.node.admin.explanation import KeyExplainer
-from ringhold.node.indexes.service import IndexService
 from ringhold.node.membership.feature_levels import FeatureLevels
 from ringhold.node.rebalance.admin_commands import AdminCommands
 from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
@@ -61,6 +60,9 @@ class CallContext:
 
     def peer(self) -> str:
         return "ipv4:127.0.0.1:1"
+
+    def unix_user(self) -> None:
+        return None
 
     def auth_context(self) -> Mapping[str, Iterable[bytes]]:
         return {}
@@ -145,16 +147,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     node, clock, limits = cluster.nodes["a"], cluster.clock, Limits()
     changes: Any = LocalChanges(replace(cluster.topology, access=rules))
     confirming: Any = [SimpleNamespace(node=each, topology_epoch=2**63) for each in cluster.topology.nodes]
-    store = SimpleNamespace(current=None)  # feature level 1: requests are checked, and then rejected
-    context: Any = SimpleNamespace(topology_store=store)
-    replication: Any = SimpleNamespace(groups=None, replica_set=None, pacer=None, client_activity=None)
-    indexes = IndexService(
-        context=context,
-        replication=replication,
-        router=node.gateway.router,
-        claiming_writes=node.gateway.claiming_writes,
-        quotas=cast("Any", Unused()),
-    )
+    indexes = indexes_without_catalog(node.gateway.router, cluster.topology)
     backends = Backends(
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node

@@ -159,5 +159,5 @@ def metric_surface(text):
 
 
 def label_word(label, value):
-    """Which requests a node has answered, and how, depends on the run, and so do the versions."""
-    return label if label in ("method", "reason", "version", "python") else f"{label}={value}"
+    """Which requests a node has answered, and how, depends on the run, and so do the versions and the date."""
+    return label if label in ("method", "reason", "version", "python", "day") else f"{label}={value}"
