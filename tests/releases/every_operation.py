@@ -98,7 +98,7 @@ def with_user(client, _key):
 def declared(client, key, **options):
     name = f"{key}.declared"
     client.create_index(name, prefix=key, fields=["n"], **options)
-    is_served = keys(client.find(name, 1)) == [key] and name in [each.name for each in client.index_definitions()]
+    is_served = keys(client.find(name, 1)) == [key] and name in [each.name for each in client.list_indexes()]
     is_unique = raises(r.DuplicateValue, client.set, f"{key}/twin", VALUE)
     client.drop_index(name)
     return is_served and is_unique == bool(options)
@@ -130,7 +130,6 @@ OPERATIONS = {
     "status": lambda c, _: c.admin.status().cluster_id == c.admin.topology().cluster_id,
     "plan": lambda c, _: len(c.admin.plan(add=1).loads) == 2,
     "cordon": lambda c, _: c.admin.cordon("node-1").epoch < c.admin.uncordon("node-1").epoch,
-    "keep": lambda c, _: (c.keep if hasattr(c, "keep") else c.recommission)("node-1").epoch,
     "decommission": lambda c, _: raises(r.ChangeRefused, c.admin.decommission, "node-1"),
     "remove": lambda c, _: raises(r.ChangeRefused, c.admin.remove_node, "node-1"),
     "factor": lambda c, _: c.admin.set_replication_factor(3).epoch,
@@ -152,7 +151,7 @@ OPERATIONS = {
     "count_matches": lambda c, k: c.count_matches(k, "x") == 1,
     "scan": lambda c, k: keys(c.scan(prefix=k)) == [k],
     "count": lambda c, k: c.count(prefix=k) == 1,
-    "indexes": lambda c, k: k in c.indexes(),
+    "indexes": lambda c, k: k in c.index_sizes(),
     "increment": lambda c, k: c.increment(k + "2", 5) == 5,
     "touch": lambda c, k: c.touch(k, 999) and c.get(k).ttl_s,
     "delete_range": lambda c, k: c.delete_range(prefix=k) == 1,
@@ -175,7 +174,7 @@ OPERATIONS = {
     "transact_patch": lambda c, k: c.transact().then(r.Patch(k, {"n": 2})).commit() and c.get(k).value != VALUE,
     "compare_field": lambda c, k: not c.transact().when(r.CompareField(k, "n", ">", 1)).commit().succeeded,
     "over_partitions": lambda c, k: c.transact().then(*(r.Set(each, "") for each in spread(k))).commit().succeeded,
-    "consistent": lambda c, k: c.get_many([k, *spread(k)], consistent=True),
+    "consistent": lambda c, k: c.get_many([k, *spread(k)], atomic=True),
     "transaction": lambda c, k: [c.transaction(lambda t: t.set(k, t.get(k).value * 2))] and c.get(k).value == VALUE * 2,
     "any_of": lambda c, k: keys(c.find(k, r.AnyOf("x", "y"))) == [k],
     "where_any_of": lambda c, k: keys(c.find(k, "x", where={k: r.AnyOf("y", "z")})) == [],
