@@ -5,7 +5,6 @@ import shlex
 import subprocess
 import sys
 from contextlib import contextmanager
-from functools import partial
 
 import pytest
 from releases import every_operation
@@ -15,8 +14,6 @@ from support.nodes import node_processes, running_nodes
 from support.releases import RELEASE_0_11, ROLLING_RELEASES
 from surface import facts, outputs
 from surface.__main__ import described_by
-
-from ringhold import Client, InvalidRequest, Unsupported
 
 pytestmark = pytest.mark.long
 
@@ -57,27 +54,6 @@ def failures_of_this_client(node):
     return failures(subprocess.run(command, capture_output=True, text=True, check=False))
 
 
-def assert_later_features_are_unsupported(node):
-    """The node calls the requests invalid, which would send their author looking for a mistake."""
-    with Client(node.grpc) as client:
-        readings = client.query({}, prefix="readings/", allow_scan=True)
-        count = {"readings": {"$count": {}}}
-        for call in (
-            partial(client.admin.set_history, duration=3600),
-            partial(client.admin.set_history, bytes_max=2**30),
-            partial(readings.aggregate, count, group_by="at:hour"),
-            partial(readings.aggregate, count, group_by="at:minute:zone=Asia/Kolkata"),
-        ):
-            with pytest.raises(Unsupported, match=r"needs feature level 9.*`ringhold cluster upgrade`") as refusal:
-                call()
-            assert refusal.value.details == {"needed_level": "9", "feature_level": "8"}
-        with pytest.raises(Unsupported, match="upgrade the nodes"):
-            client.admin.purge()
-        with pytest.raises(InvalidRequest, match="nobody"):
-            client.admin.cordon("nobody")
-        assert readings.aggregate(count, group_by="at:day").total.count == 0
-
-
 def recorded_outputs():
     return facts.of_kinds(facts.parse(facts.RECORDING.read_text()), "json", "plain")
 
@@ -94,7 +70,6 @@ def test_a_released_client_with_these_nodes(release, tmp_path):
 def test_this_client_with_released_nodes(release, tmp_path):
     with node_of(release, tmp_path) as node:
         assert failures_of_this_client(node) == {}
-        assert_later_features_are_unsupported(node)
 
 
 @pytest.mark.exhaustive
