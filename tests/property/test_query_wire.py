@@ -116,7 +116,6 @@ found = st.builds(
     numbers,
     numbers,
     flags,
-    st.just(False),
 )
 answers = st.builds(NodeAnswer, found, lists(numbers), st.none() | numbers, lists(numbers), lists(counts), numbers)
 budgets = st.builds(ReadBudget, st.integers(1, 1_000), st.floats(0, 1e9), flags, st.none(), st.none())

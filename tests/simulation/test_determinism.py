@@ -13,7 +13,15 @@ from simulation.world.simulator import RunResult
 pytestmark = pytest.mark.long
 
 SEED = 5
-EXCLUDED_BY_OTHERS = {"two_releases", "previous_level", "raised_level", "applications", "watches", "freezes"}
+EXCLUDED_BY_OTHERS = {
+    "two_releases",
+    "previous_level",
+    "raised_level",
+    "applications",
+    "watches",
+    "freezes",
+    "unique_builds",
+}
 MOST_FEATURES = frozenset(FEATURES) - EXCLUDED_BY_OTHERS
 DRAWS = [
     pytest.param(

@@ -30,10 +30,10 @@ def content_of(operation: object) -> object:
 
 def check_sendable(key: Any, value: object, bytes_max: int) -> None:
     """Raises InvalidRequest if the key or the value alone exceeds the limit of a message."""
-    if size_of(key) > bytes_max:
+    if isinstance(key, (bytes, str)) and len(key) > bytes_max:
         shown = format_key(to_bytes("key", key[:KEY_SHOWN_BYTES_MAX]))
         raise _beyond_limit(Reason.KEY_TOO_LARGE, f"the key {shown}…", key, "key_bytes_max", bytes_max)
-    if size_of(value) > bytes_max:
+    if isinstance(value, (bytes, str)) and len(value) > bytes_max:
         what = f"the value of {format_key(to_bytes('key', key))}"
         raise _beyond_limit(Reason.VALUE_TOO_LARGE, what, value, "value_bytes_max", bytes_max)
 

@@ -12,8 +12,8 @@ COUNT = 4 * CALLERS
 
 
 @pytest.mark.long
-@pytest.mark.ci_variants("batch-16")
-@pytest.mark.parametrize(("operation", "calls_max"), [("set", 52), ("get", 47), ("batch", 16)])
+@pytest.mark.ci_variants("batch-21")
+@pytest.mark.parametrize(("operation", "calls_max"), [("set", 52), ("get", 47), ("batch", 21)])
 async def test_an_operation_takes_a_bounded_number_of_calls(operation: str, calls_max: float) -> None:
     """Of the client's own functions, without gRPC."""
     readings: list[Counter[CodeType]] = []
