@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
-from unittest.mock import patch
 
 import pytest
 from model.cluster import ModelCluster
@@ -158,7 +157,7 @@ async def test_a_purge_checks_the_free_space_first(monkeypatch: pytest.MonkeyPat
 
 
 @virtual_time
-async def test_space_that_was_just_freed_counts() -> None:
+async def test_space_that_was_just_freed_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     """The last measurement may be from before the previous node of the host deleted its old file."""
     async with crashing_cluster() as cluster, cluster.client() as client:
         reserves = [machine.node.replication.admission.reserve for machine in cluster.leader_first(b"k")]
@@ -169,8 +168,8 @@ async def test_space_that_was_just_freed_counts() -> None:
                 reserve.space = reserve.space._replace(free_bytes=reserve.bytes)
             await rewrite_files(tasks, *arguments)
 
-        with patch.object(NodeTasks, "rewrite_files", after_a_stale_measurement):
-            assert (await client.admin.purge()).nodes == 3
+        monkeypatch.setattr(NodeTasks, "rewrite_files", after_a_stale_measurement)
+        assert (await client.admin.purge()).nodes == 3
 
 
 @virtual_time
