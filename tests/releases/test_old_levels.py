@@ -102,6 +102,8 @@ def test_a_cluster_with_a_dead_node_serves_and_stores_the_level_once_it_is_remov
             client.set("new/2", '{"n": 1, "tags": []}')
         wait_until(lambda: any(f"no answer from {dead.name}" in node.output for node in nodes), "the leader says why")
 
+        for node in nodes:
+            wait_until(lambda node=node: f"name={dead.name} state=DEAD" in node.output, "gossip has given it up")
         run_command(cluster, nodes, "node", "remove", dead.name, "--force")
         wait_for_minimum(*nodes)
         assert [format_of(node.data_dir) for node in nodes] == [FORMAT_OF_MINIMUM] * 2
