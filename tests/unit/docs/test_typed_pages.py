@@ -35,7 +35,7 @@ PAGES = (
 
 WITHOUT_RECORDS = """
 from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, ClusterStatus, Match, Matches, Record
-from ringhold import Fate, KeyNotFound, Reason, RequestOutcome
+from ringhold import KeyNotFound, Reason
 
 
 def texts(client: Client, wanted: bool) -> list[str]:
@@ -50,10 +50,9 @@ def texts(client: Client, wanted: bool) -> list[str]:
     return [first.record.value.decode()]
 
 
-async def old_and_new(blocking: Client, client: AsyncClient, error: KeyNotFound) -> bool:
+async def administer(blocking: Client, client: AsyncClient, error: KeyNotFound) -> bool:
     assert_type(blocking.admin.status(), ClusterStatus)
     assert_type(await client.admin.create_user("ann"), str)
-    assert_type(Fate("applied"), RequestOutcome)
     return error.reason == Reason.KEY_NOT_FOUND
 
 
