@@ -17,6 +17,7 @@ WORKDIR /source
 COPY setup.cfg pyproject.toml constraints.txt README.md LICENSE ./
 COPY __init__.py __main__.py py.typed ./
 COPY api api
+COPY core core
 COPY ring ring
 COPY gossip gossip
 COPY node node

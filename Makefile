@@ -98,7 +98,7 @@ GROUPS_audit := --group audit
 GROUPS_workflows := --group workflows
 
 # rocksdict has no wheel for Python 3.15. Environments do without it there, and the tests that need it are skipped.
-# Keep the version equal to ROCKSDB_PYTHON_MAX in node/storage/opening.py.
+# Keep the version equal to ROCKSDB_PYTHON_MAX in node/state/storage/opening.py.
 has_rocksdb = $(shell $(ENVIRONMENT_PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] > (3, 14))' && echo yes)
 comma := ,
 without_rocksdb = $(patsubst rocksdb$(comma)%,%,$(filter-out rocksdb,$(1)))
@@ -378,7 +378,7 @@ fuzz: .venv/fuzz/ready ## Look for input that no decoder handles, a minute each 
 
 .PHONY: scenarios
 scenarios: installed ## Renew the expected output of the Raft scenarios; git diff then shows what has changed.
-	$(PYTEST) --rewrite-scenarios tests/unit/raft/test_scenarios.py
+	$(PYTEST) --rewrite-scenarios tests/unit/node/state/raft/test_scenarios.py
 
 .PHONY: upgrade-crashes
 upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both engines.

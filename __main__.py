@@ -7,17 +7,19 @@ import sys
 from typing import NoReturn
 
 try:
-    from .node.runtime.garbage_collector import collect_rarely, skip_final_collections
-    from .node.runtime.signals import prepare_for_signals
+    from .node.base.runtime.garbage_collector import collect_rarely, skip_final_collections
+    from .node.base.runtime.signals import prepare_for_signals
 except ModuleNotFoundError as missing:  # in ringhold-client, whose error says what to install
-    sys.exit(f"ringhold: {missing}")
+    from .core.host.installation import version_conflict
+
+    sys.exit(f"ringhold: {version_conflict() or missing}")
 
 
 def run() -> NoReturn:
     """Run the command line of this process and exit."""
     prepare_for_signals(sys.argv[1:])
     collect_rarely()
-    from .api._internal.host.installation import version_conflict
+    from .core.host.installation import version_conflict
 
     if conflict := version_conflict():
         sys.exit(f"ringhold: {conflict}")

@@ -1,5 +1,5 @@
-"""The clients, and the protocols and code that they share with the nodes.
+"""What applications use: `client`, `bulk`, `backup`, `errors`, `limits`, `proto`, and the client commands in `cli`.
 
-Applications use `client`, `bulk`, `backup`, `errors`, `limits` and `proto`, never `_internal`. `cli` has the client
-commands. Besides the public API, `proto` defines the messages between nodes and the stored ones, which are private.
+`views` formats results for the commands and the console. Besides the public API, `proto` defines the messages between
+nodes and the stored ones, which are private. Nothing here imports `node/` or `gossip/`.
 """

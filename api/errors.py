@@ -240,7 +240,7 @@ class RingholdError(Exception):
     """An operation failed. `reason` identifies the kind of failure, `details` has further values by name."""
 
     code: ClassVar[Code] = Code.UNKNOWN
-    _is_bare = False  # see `is_bare_refusal` in _internal/wire/status.py
+    _is_bare = False  # see `is_bare_refusal` in core/wire/status.py
 
     def __init__(self, reason: str, message: str, details: Mapping[str, str] | None = None) -> None:
         super().__init__(message)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from ._internal.wire.commands import COMMAND_NUMBER_BYTES_MAX
+from ..core.wire.commands import COMMAND_NUMBER_BYTES_MAX
 from .errors import InvalidRequest, Reason, format_key
 
 KIB = 1024

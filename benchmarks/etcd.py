@@ -12,7 +12,7 @@ from pathlib import Path
 
 import grpc
 
-from ringhold.api._internal.wire.channels import open_channel
+from ringhold.core.wire.channels import open_channel
 
 from .bodies import VALUE
 from .errors import BenchmarkFailed

@@ -17,9 +17,9 @@ import grpc
 import grpc.aio
 
 from ringhold import AsyncClient, RingholdError
-from ringhold.api._internal.wire.channels import open_async_channel
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.channels import open_async_channel
 
 from .bodies import VALUE, keys_by_leader, set_request
 from .errors import BenchmarkFailed

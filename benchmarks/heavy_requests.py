@@ -11,13 +11,13 @@ from urllib.error import HTTPError
 from urllib.request import Request
 
 from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overloaded, Patch, RingholdError, Set, Touch
-from ringhold.api._internal.documents.merge_patch import SUMS_MAX
-from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX, FIRST_ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_PER_KEY_MAX
-from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.client.operations import Operation
 from ringhold.api.limits import Limits
-from ringhold.node.statemachine.branches import NAMED_BYTES_MAX
+from ringhold.core.language.documents.merge_patch import SUMS_MAX
+from ringhold.core.language.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX, FIRST_ENTRIES_MAX
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_PER_KEY_MAX
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
+from ringhold.node.state.statemachine.branches import NAMED_BYTES_MAX
 
 from .servers import WITHOUT_PROXIES
 

@@ -31,13 +31,11 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, R
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.config import local
 from ringhold.gossip.ports import RequestHandler
-from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
-from ringhold.node.context import NodeSettings
-from ringhold.node.node import NodeParts, RunningNode
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.peers.dial_log import DialLog
-from ringhold.node.peers.incarnations import Incarnations
-from ringhold.node.peers.transport import (
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.dial_log import DialLog
+from ringhold.node.cluster.peers.incarnations import Incarnations
+from ringhold.node.cluster.peers.transport import (
     Chunks,
     FrameKind,
     PeerAddress,
@@ -46,8 +44,9 @@ from ringhold.node.peers.transport import (
     Transport,
     Unreachable,
 )
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
+from ringhold.node.context import NodeSettings
+from ringhold.node.node import NodeParts, RunningNode
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.trust import Trust
@@ -55,11 +54,12 @@ from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.node.server.metrics.observer import RequestObserver
-from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sequenced import SequencedEngine
-from ringhold.node.storage.sync_thread import SyncThread
-from ringhold.node.storage.synced_position import EnginePosition
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.storage.cache import CachedEngine
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.sequenced import SequencedEngine
+from ringhold.node.state.storage.sync_thread import SyncThread
+from ringhold.node.state.storage.synced_position import EnginePosition
 from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.node import NodeDescriptor
@@ -83,7 +83,7 @@ Kind: TypeAlias = type[Frame] | type[RaftFrame]
 
 
 class MemorySession(Generic[FrameKind]):
-    """One end of a connection. The contract is on `ringhold.node.peers.transport.Session`."""
+    """One end of a connection. The contract is on `ringhold.node.cluster.peers.transport.Session`."""
 
     def __init__(self, network: "MemoryNetwork", kind: type[FrameKind], node_id: str, peer_id: str) -> None:
         self._network = network
@@ -122,7 +122,7 @@ class MemorySession(Generic[FrameKind]):
 
 
 class MemoryTransport:
-    """One node's sessions. The contract is on `ringhold.node.peers.transport.Transport`."""
+    """One node's sessions. The contract is on `ringhold.node.cluster.peers.transport.Transport`."""
 
     def __init__(self, network: "MemoryNetwork", node_id: str, incarnations: Incarnations) -> None:
         self._network = network

@@ -24,11 +24,11 @@ import grpc
 from google.protobuf.message import Message
 
 from ringhold import Client
-from ringhold.api._internal.wire.channels import open_async_channel, raise_if_cancelled
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.runtime.descriptors import limit_descriptors
+from ringhold.core.wire.channels import open_async_channel, raise_if_cancelled
+from ringhold.core.wire.status import from_rpc_error
+from ringhold.node.base.runtime.descriptors import limit_descriptors
 
 from .bodies import path_of, query_request
 from .errors import BenchmarkFailed

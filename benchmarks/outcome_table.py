@@ -17,14 +17,14 @@ from pathlib import Path
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.replication.outcome_sweeper import INTERVAL_S, needs_larger_limits
-from ringhold.node.statemachine.dedupe import MINUTE_MS
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import OUTCOME_SWEEP, Command, encode_increment
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.cluster.replication.outcome_sweeper import INTERVAL_S, needs_larger_limits
+from ringhold.node.state.statemachine.dedupe import MINUTE_MS
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import OUTCOME_SWEEP, Command, encode_increment
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
 
 ENTRY_INTERVAL_MS = 10
 SWEEP_INTERVAL_MS = round(INTERVAL_S * 1000)

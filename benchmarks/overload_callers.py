@@ -11,11 +11,11 @@ from typing import TypeAlias
 
 import grpc
 
-from ringhold.api._internal.wire.channels import open_async_channel
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.client import AsyncClient, Client, Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.channels import open_async_channel
+from ringhold.core.wire.status import from_rpc_error
 
 from .bodies import DOCUMENT_FILTER, DOCUMENT_PREFIX, path_of, query_request
 

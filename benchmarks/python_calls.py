@@ -25,7 +25,7 @@ from .in_process import MEMORY, ClusterSize, in_process_cluster
 from .virtual_loop import run_in_virtual_time
 
 PACKAGE = str(Path(ringhold.__file__).parent) + "/"
-ROOMS = ("api/", "gossip/", "node/", "ring/")
+ROOMS = ("api/", "core/", "gossip/", "node/", "ring/")
 STORAGE_FAKES = frozenset((memory_engine.__file__, memory_position_store.__file__))
 """They stand in for parts of Ringhold, so their calls count as its own."""
 

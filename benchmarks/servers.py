@@ -22,7 +22,7 @@ from typing import Any, Self
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
 
-from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
+from ringhold.node.state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 
 from .errors import BenchmarkFailed
 

@@ -4,8 +4,8 @@ import time
 
 import grpc
 
-from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc
+from ringhold.core.wire.channels import open_channel
 
 from .bodies import (
     leaders_of,

@@ -1,7 +1,7 @@
 """The secrets by which the nodes of a cluster recognise each other.
 
 A node proves that it knows a secret by a keyed hash, and never sends the secret itself. The proofs of gossip messages
-are in authentication.py, those of other connections in node/peers/authentication.py.
+are in authentication.py, those of other connections in node/cluster/peers/authentication.py.
 """
 
 import hmac

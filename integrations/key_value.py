@@ -4,8 +4,8 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 
-from ..api._internal.host.installation import imports_of_extra
 from ..api.client import AsyncClient, Delete, Record, Set
+from ..core.host.installation import imports_of_extra
 from .batches import in_batches, raise_first_error
 from .key_parts import after_all, check_prefix, key_part, name_of_part
 from .lifetimes import ttl_of

@@ -8,8 +8,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ..api._internal.host.installation import imports_of_extra
 from ..api.client import AsyncClient, Client, Delete, KeyNotFound, Record, RingholdError
+from ..core.host.installation import imports_of_extra
 from .batches import raise_first_error
 from .key_parts import check_prefix, key_part
 from .process_clients import AnyClient, ConnectedBackend, Connection

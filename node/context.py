@@ -7,12 +7,12 @@ from ..api.limits import Limits
 from ..gossip.config import GossipConfig
 from ..ring.node import NodeDescriptor
 from ..ring.topology import FEATURE_LEVEL, HEAL_AFTER_S_DEFAULT
-from .memory_budget import MemoryBudget
-from .own_records.topology_store import TopologyStore
-from .runtime.clock import Clock
-from .runtime.events import EventLog
-from .runtime.supervisor import Supervisor
-from .storage.engine import Engine
+from .base.memory_budget import MemoryBudget
+from .base.runtime.clock import Clock
+from .base.runtime.events import EventLog
+from .base.runtime.supervisor import Supervisor
+from .state.own_records.topology_store import TopologyStore
+from .state.storage.engine import Engine
 
 
 @dataclass(frozen=True, slots=True)

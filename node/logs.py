@@ -13,9 +13,9 @@ from typing import Any, TextIO
 import structlog
 from structlog.typing import Processor
 
-from .runtime.clock import BootClock
-from .runtime.events import EventLog
-from .runtime.library_logs import LibraryLogFilter
+from .base.runtime.clock import BootClock
+from .base.runtime.events import EventLog
+from .base.runtime.library_logs import LibraryLogFilter
 
 LEVEL_WIDTH = 7  # of "warning"
 

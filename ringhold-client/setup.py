@@ -18,6 +18,7 @@ LEFT_OUT = {
     "ringhold.node": "nodes and commands",
     "ringhold.gossip": "nodes",
     "ringhold.api.cli": "commands",
+    "ringhold.api.views": "commands",
 }
 EXTRAS_LEFT_OUT = {"rocksdb", "demo"}
 RING_MODULES = {"__init__", "access", "feature_levels", "hashing", "node", "topology"}

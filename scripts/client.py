@@ -17,7 +17,7 @@ SOURCE = CLIENT / "_async" / "client.py"
 BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls", "timers", "unawaited_writes")
 """The modules of _async/ that have no blocking form, or one that is written by hand."""
 
-SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)
+SOURCES = sorted(path for path in CLIENT.glob("**/_async/*.py") if path.stem not in BY_HAND)
 HEADER = "# Written by `make client` from _async/{}: change that module instead.\n"
 
 MAPPING = '''def mapping(
@@ -110,7 +110,8 @@ def blocking(source: str, path: Path = SOURCE) -> str:
             sys.exit(f"{path.name} no longer contains {phrase!r}: adapt PHRASES in scripts/client.py")
         source = source.replace(phrase, replacement)
     source = source.replace("import asyncio", "import time").replace("asyncio.sleep", "time.sleep")
-    source = source.replace("from . import timers", "import time").replace("timers.sleep", "time.sleep")
+    source = re.sub(r"from \S+ import timers", "import time", source).replace("timers.sleep", "time.sleep")
+    source = source.replace("._async.", "._blocking.")
     module = formatted(without_async(AWAITABLE.sub(r"\1", source)))
     if left := re.findall(r".*(?:async|await).*", module, re.IGNORECASE):
         sys.exit("\n".join(["add the blocking form to NAMES or PHRASES in scripts/client.py:", *left]))
@@ -142,7 +143,7 @@ def formatted(source: str) -> str:
 
 def main() -> int:
     for source in SOURCES:
-        module, target = blocking(source.read_text(), source), CLIENT / "_blocking" / source.name
+        module, target = blocking(source.read_text(), source), source.parent.with_name("_blocking") / source.name
         if "--check" not in sys.argv[1:]:
             target.write_text(module)
         elif module != target.read_text():

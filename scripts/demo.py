@@ -23,11 +23,11 @@ from rich.text import Text
 
 from benchmarks.servers import free_ports
 from ringhold import Client
-from ringhold.api._internal.wire.channels import open_channel
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.api.views.errors import CommandFailed
+from ringhold.core.wire.channels import open_channel
 from ringhold.node.cli.commands.dev import line_reporter, raise_if_failed
 from ringhold.node.cli.processes import NodeProcesses, finishes_before, stop_on_signals
 from ringhold.node.local.children import LocalNode, local_nodes

@@ -28,11 +28,11 @@ from benchmarks.plots import can_plot, plot_timeline
 from benchmarks.servers import free_ports
 from benchmarks.timeline import ClusterSample, Mark, Phase, Sample, Timeline
 from ringhold import AsyncClient, RingholdError, Set
-from ringhold.api.cli.errors import CommandFailed
+from ringhold.api.views.errors import CommandFailed
+from ringhold.node.base.runtime.signals import stop_signals
 from ringhold.node.cli.commands.dev import raise_if_failed
 from ringhold.node.cli.processes import NodeProcesses, finishes_before
 from ringhold.node.local.children import LocalNode, local_nodes
-from ringhold.node.runtime.signals import stop_signals
 
 from .demo import WIDTH, PipeSafeConsole
 

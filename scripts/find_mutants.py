@@ -1,6 +1,6 @@
 """Changes the code of raft/ and statemachine/ in many small ways, and finds the changes that no test notices.
 
-    python scripts/find_mutants.py [PATTERN ...]      such as 'ringhold.node.raft.log*'; without: all
+    python scripts/find_mutants.py [PATTERN ...]      such as 'ringhold.node.state.raft.log*'; without: all
 
 The tool is mutmut. It runs in build/mutants, where the package has its usual name. Each mutant that survives is shown
 with its difference; tests/README.md says which kinds remain.
@@ -16,8 +16,10 @@ WORK = ROOT / "build" / "mutants"
 CONFIGURATION = """
 [tool.mutmut]
 source_paths = ["ringhold"]
-only_mutate = ["ringhold/node/raft/*", "ringhold/node/statemachine/*"]
-pytest_add_cli_args_test_selection = ["ringhold/tests/unit/raft", "ringhold/tests/unit/statemachine"]
+only_mutate = ["ringhold/node/state/raft/*", "ringhold/node/state/statemachine/*"]
+pytest_add_cli_args_test_selection = [
+    "ringhold/tests/unit/node/state/raft", "ringhold/tests/unit/node/state/statemachine",
+]
 
 [tool.pytest.ini_options]
 pythonpath = ["ringhold/tests"]

@@ -16,14 +16,14 @@ ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
 TESTS = ("tests/unit", "tests/property", "tests/simulation")
 NOT_MEASURED = (
-    "tests/unit/runtime/test_signals.py::test_signal_handlers_are_installed_first",
+    "tests/unit/node/base/runtime/test_signals.py::test_signal_handlers_are_installed_first",
     "tests/simulation/test_linearizability.py::test_a_long_history_is_checked_quickly",
 )
 """The first checks what a new process imports, and coverage adds to it. The second limits the CPU time."""
 
 
 def room_of(path: str) -> str:
-    """The package that a file belongs to: `node/raft` of `.../ringhold/node/raft/log.py`."""
+    """The package that a file belongs to: `node/state/raft` of `.../ringhold/node/state/raft/log.py`."""
     parts = path.rsplit("ringhold/", maxsplit=1)[-1].split("/")
     return "/".join(parts[:2]) if parts[0] == "node" and len(parts) > 2 else parts[0]
 

@@ -9,10 +9,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
-from ..api._internal.host.interpreter import NEEDS_POSIX
-from ..api._internal.host.system import IS_POSIX
 from ..api.errors import AccessDenied
-from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
+from ..core.host.interpreter import NEEDS_POSIX
+from ..core.host.system import IS_POSIX
 from ..node.local.children import (
     ChildNode,
     LocalNode,
@@ -21,6 +20,7 @@ from ..node.local.children import (
     serve_command,
     wait_for_start,
 )
+from ..node.state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 from ..ring.topology import HEAL_AFTER_S_DEFAULT
 
 if TYPE_CHECKING:

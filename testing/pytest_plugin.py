@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from ..api._internal.redirects import REDIRECTS, RedirectTarget
+from ..core.host.redirects import REDIRECTS, RedirectTarget
 
 if TYPE_CHECKING:
     from ..api.client import Client

@@ -15,8 +15,8 @@ from support.skips import SkipGuard
 
 import ringhold
 from ringhold.node import config as node_config
-from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
+from ringhold.node.base.memory_budget import MemoryBudget
+from ringhold.node.base.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 # Last on the path, so that the repository's files do not hide the metadata of the installed package.
 sys.path.append(str(Path(__file__).resolve().parent.parent))

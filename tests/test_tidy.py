@@ -20,10 +20,10 @@ import pytest
 from support.skips import allowed_patterns, unlisted
 
 from ringhold import Reason
-from ringhold.node.storage.opening import ROCKSDB_PYTHON_MAX
+from ringhold.node.state.storage.opening import ROCKSDB_PYTHON_MAX
 
 ROOT = Path(__file__).resolve().parent.parent
-PRODUCT_FOLDERS = ("api", "ring", "gossip", "node", "integrations", "testing")
+PRODUCT_FOLDERS = ("api", "core", "ring", "gossip", "node", "integrations", "testing")
 CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples", "ringhold-client")
 GENERATED = ROOT / "api" / "proto"
 BENCHMARK_RESULTS = ROOT / "benchmarks" / "results"
@@ -36,7 +36,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/calls.py: Call",
     "api/client/_core/calls.py: MutationCall",
     "api/client/_core/calls.py: ReadCall",
-    "api/client/_models/model_indexes.py: Index",  # a dataclass that takes any number of fields
+    "api/client/_collections/indexes/definitions.py: Index",  # a dataclass that takes any number of fields
     "api/client/_core/retry_state.py: MutationRetryState",
     "integrations/langgraph/saver.py: RingholdSaver",
     "integrations/langgraph/store.py: RingholdStore",
@@ -115,7 +115,7 @@ class Ban:
     unless: tuple[str, ...] = ()
 
 
-SUPERVISORS = ("node/runtime/supervisor.py", "gossip/agent.py", "node/server/http2/call.py")
+SUPERVISORS = ("node/base/runtime/supervisor.py", "gossip/agent.py", "node/server/http2/call.py")
 """These catch every exception and report it. Gossip has its own, because it may not import the node's. A gRPC call
 reports an exception of its handler to the client and the log, as grpc.aio does."""
 
@@ -123,7 +123,7 @@ REQUEST_BORDERS = (
     "node/server/dispatcher.py",
     "node/server/direct/connection.py",
     "node/server/grpc/services.py",
-    "node/peers/exchange.py",
+    "node/cluster/peers/exchange.py",
 )
 """These pass every unexpected exception of a request to the supervisor, and answer the request."""
 
@@ -131,9 +131,9 @@ CALLBACKS = (
     "api/client/_transport/tokens.py",
     "_async/transactions.py",
     "_blocking/transactions.py",
-    "_async/migrations.py",
+    "_collections/_async/migrations.py",
     "_blocking/migrations.py",
-    "_models/model_checks.py",
+    "_collections/checks.py",
     "integrations/celery/backend.py",
 )
 """These call a function of the program. Its exception becomes the cause of the error of a call or a chord, or the
@@ -144,9 +144,9 @@ TASK_OWNERS = (
     "api/cli/",
     "api/bulk/",
     "node/cli/",
-    "node/peers/network_transport.py",
-    "node/peers/raft_websocket.py",
-    "node/router/scatter.py",
+    "node/cluster/peers/network_transport.py",
+    "node/cluster/peers/raft_websocket.py",
+    "node/requests/router/scatter.py",
     "api/client/_async/connections.py",
 )
 """These create tasks, and wait for all of them."""
@@ -169,12 +169,12 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/_internal/escaping.py")),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "core/text/escaping.py")),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
         (
-            "node/runtime/clock.py",
+            "node/base/runtime/clock.py",
             "/cli/",
             "api/backup/",
             "api/bulk/",
@@ -186,7 +186,7 @@ IN_PRODUCT = [
     Ban(
         r"\bdatetime\.(now|utcnow|today)\(",
         "Clock.now (P7)",
-        ("node/logs.py", "node/tls/credentials.py", "integrations/langgraph/store.py"),
+        ("node/logs.py", "node/base/tls/credentials.py", "integrations/langgraph/store.py"),
     ),
     Ban(r"\brandom\.(random|randint|randrange|choice|choices|sample|shuffle|uniform)\(", "the `rng` that was injected"),
     Ban(r"\basyncio\.wait\(", "TaskGroup or asyncio.timeout: they lose no exception", ("node/cli/processes.py",)),
@@ -202,8 +202,8 @@ IN_PRODUCT = [
 BUT_FOR_TESTS = [
     Ban(
         r"\binsecure_channel\(|grpc\.keepalive_time",
-        "what api/_internal/wire/channels.py has",
-        ("api/_internal/wire/channels.py",),
+        "what core/wire/channels.py has",
+        ("core/wire/channels.py",),
     ),
     Ban(r"\burlopen\(|\btrust_env\b", "an opener without proxies: addresses of nodes are meant as they are"),
 ]
@@ -256,22 +256,26 @@ ONE_WAY_TO_PAUSE = [
         r"\bGenerator\[",
         "Sliced",
         # The generators of the last two wait for the network. They don't pause a computation.
-        unless=("api/_internal/slicing.py", "node/peers/raft_websocket.py", "node/server/http2/header_frames.py"),
+        unless=(
+            "core/language/slicing.py",
+            "node/cluster/peers/raft_websocket.py",
+            "node/server/http2/header_frames.py",
+        ),
     ),
     Ban(
         r"(?m)^\w*(SLICE|PER_PAUSE|PER_YIELD|PER_STEP)\w*(: \w+)? = (?!.*\bWORK_PER_S)",
         "a price, with Slice.spend or per_slice",
-        unless=("api/_internal/slicing.py", "node/runtime/slices.py"),
+        unless=("core/language/slicing.py", "node/base/runtime/slices.py"),
     ),
     Ban(r"yield (\w+\()?(WORK_PER_SLICE|SLICE_WORK_MAX)\b", "the work that was done, or NEEDS_PAUSE"),
     Ban(r"\b(Slice|IterationSlice|with_pauses)\(.*(work|seconds)_max=\d", "a multiple of WORK_PER_SLICE"),
 ]
-"""tests/unit/runtime/test_slices.py finds generators that are driven by hand."""
+"""tests/unit/node/base/runtime/test_slices.py finds generators that are driven by hand."""
 
 
 def test_a_node_has_one_way_to_pause() -> None:
     """It has one kind of generator, and every size of a slice follows from one budget."""
-    assert violations(python_files("node", "api/_internal"), ONE_WAY_TO_PAUSE) == []
+    assert violations(python_files("node", "core"), ONE_WAY_TO_PAUSE) == []
 
 
 @pytest.mark.parametrize(
@@ -285,10 +289,10 @@ def test_reasons_are_members_of_the_enum() -> None:
     """The product writes `Reason.NO_QUORUM`, in which mypy finds a typo. Other things may have the same names."""
     homonyms = {
         "api/errors.py",
-        "api/cli/views/moves.py",
+        "api/views/moves.py",
         "api/client/_core/declared_indexes.py",
-        "node/admin/cluster_health.py",
-        "node/admin/health_advice.py",
+        "node/control/admin/cluster_health.py",
+        "node/control/admin/health_advice.py",
     }
     written = [
         f"{name_of(path)}:{node.lineno}: {node.value}"
@@ -447,28 +451,28 @@ INTERNALS = {
     "api/bulk/workbook_reader.py": "openpyxl",
     "api/bulk/xlsx.py": "openpyxl",
     "api/cli/program.py": "typer",
-    "api/client/_models/models.py": "pydantic",
-    "api/client/_models/model_encodings.py": "pydantic",
+    "api/client/_collections/schema/models.py": "pydantic",
+    "api/client/_collections/schema/encodings.py": "pydantic",
     "integrations/celery/backend.py": "celery",
     "node/process/pure_protobuf.py": "protobuf",
     "node/server/admission/field_count.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
-    "node/storage/rocksdb/table_writer.py": "rocksdict",
-    "node/storage/rocksdb/views.py": "rocksdict",
-    "node/storage/sqlite/connections.py": "sqlitedict",
+    "node/state/storage/rocksdb/table_writer.py": "rocksdict",
+    "node/state/storage/rocksdb/views.py": "rocksdict",
+    "node/state/storage/sqlite/connections.py": "sqlitedict",
 }
 """Files that rely on private or undocumented parts of a dependency."""
 EXTENDS_ASYNCIO = {
-    "node/runtime/eager_task.py",
-    "node/runtime/event_loop.py",
+    "node/base/runtime/eager_task.py",
+    "node/base/runtime/event_loop.py",
     "node/server/http_connections.py",
     "node/server/tls_connections.py",
 }
 """The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the others."""
 USES_OWN_INTERNALS = {
-    "api/_internal/aggregates/results.py",
-    "api/_internal/redirects.py",
-    "api/_internal/wire/status.py",
+    "core/language/aggregates/results.py",
+    "core/host/redirects.py",
+    "core/wire/status.py",
     "api/backup/restore_plans.py",
     "api/backup/restoring.py",
     "api/bulk/export_pages.py",

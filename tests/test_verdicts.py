@@ -191,7 +191,7 @@ def test_rocksdb_may_be_missing_only_without_a_wheel(
         """,
         test_module="raise ModuleNotFoundError(\"No module named 'rocksdict'\")",
         test_each="""
-        from ringhold.node.storage.opening import open_engine
+        from ringhold.node.state.storage.opening import open_engine
 
         def test_engine(tmp_path): open_engine("rocksdb", tmp_path)
         def test_other(): assert "rocksdict" == "installed"

@@ -6,15 +6,15 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
 from math import prod
 
-from .._internal.indexes.index_definitions import (
+from ...core.language.indexes.index_definitions import (
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
     crowded_prefix,
 )
-from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total
-from .._internal.indexes.index_values import COMPOUND, split_fields, without_directions
-from .._internal.indexes.prefix_table import PrefixTable
-from .._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
+from ...core.language.indexes.index_derivation import Deriver, NotIndexable, check_total
+from ...core.language.indexes.index_values import COMPOUND, split_fields, without_directions
+from ...core.language.indexes.prefix_table import PrefixTable
+from ...core.wire.commands import NEW_UNIQUE_VALUES_MAX
 from ..client import AnyOf, Client, DeclaredIndex
 from ..client._core.declared_indexes import definition_of
 from ..errors import InvalidRequest, format_key

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from threading import Lock
 
-from .._internal.batch_sizes import BatchSizes
+from ...core.wire.batch_sizes import BatchSizes
 from ..client import Client
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse

@@ -13,10 +13,10 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
+from ...core.language.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from ...ring.access import AccessRules
 from ...ring.hashing import check_partition_count
 from ...ring.topology import Quota
-from .._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from .errors import BackupDamaged
 
 BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")

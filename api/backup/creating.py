@@ -16,11 +16,11 @@ from itertools import dropwhile
 import msgspec
 from msgspec.structs import replace
 
+from ...core.language.indexes.index_definitions import FIRST_RULES
+from ...core.wire.access import operation_of
+from ...core.wire.restore_positions import POSITION_PREFIX, position_in
 from ...ring.access import AccessRules
 from ...ring.topology import Quota
-from .._internal.indexes.index_definitions import FIRST_RULES
-from .._internal.restore_positions import POSITION_PREFIX, position_in
-from .._internal.wire.access import operation_of
 from ..client import Client
 from ..errors import Reason, RingholdError
 from ..limits import MIB

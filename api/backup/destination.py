@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from .._internal.host.installation import install_advice
+from ...core.host.installation import install_advice
 from .contents import (
     BACKUP_ID,
     BEGUN,

@@ -9,8 +9,8 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
-from .._internal.documents.base64url import decode_base64url
-from .._internal.host.files import read_utf8
+from ...core.host.files import read_utf8
+from ...core.language.documents.base64url import decode_base64url
 from ..limits import KIB
 from .errors import InvalidBackupOptions
 

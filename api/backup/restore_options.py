@@ -4,8 +4,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, get_args
 
-from .._internal.arguments import Text, to_bytes
-from .._internal.restore_positions import POSITION_PREFIX, TtlMode
+from ...core.language.arguments import Text, to_bytes
+from ...core.wire.restore_positions import POSITION_PREFIX, TtlMode
 from .continuous.moments import time_ms_of
 from .errors import InvalidBackupOptions
 

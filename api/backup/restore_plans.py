@@ -10,11 +10,11 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from ...core.language.arguments import to_bytes
+from ...core.language.indexes.index_definitions import SIGNED_RULES, without_sign
+from ...core.wire.restore_positions import RestorePosition, position_in, position_key
 from ...ring.access import AccessOperation, Right
 from ...ring.hashing import hashed_part
-from .._internal.arguments import to_bytes
-from .._internal.indexes.index_definitions import SIGNED_RULES, without_sign
-from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..client._blocking.paging import names_with_entries
 from ..client._blocking.sender import sender_of

@@ -12,10 +12,10 @@ from functools import partial
 from hashlib import sha256
 from threading import Lock
 
+from ...core.language.indexes.index_definitions import why_outdated
+from ...core.wire.changes import OPERATIONS_MAX
+from ...core.wire.commands import REQUEST_ID_BYTES
 from ...ring.access import User
-from .._internal.indexes.index_definitions import why_outdated
-from .._internal.wire.changes import OPERATIONS_MAX
-from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
 from ..client._blocking.paging import names_with_entries
 from ..client._blocking.sender import sender_of

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from threading import get_ident
 from typing import ParamSpec, TypeVar
 
-from .._internal.backoff import growing_pauses_s
+from ...core.wire.backoff import growing_pauses_s
 from ..errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, number_in
 from .workers import pause_work
 

@@ -22,7 +22,7 @@ from botocore.session import get_session
 from botocore.utils import parse_timestamp
 from urllib3.exceptions import HTTPError
 
-from .._internal.backoff import longest_pause_s
+from ...core.wire.backoff import longest_pause_s
 from .envelope import FILE_BYTES_MAX
 from .errors import BackupDamaged, DestinationFailed, FileInArchive
 from .stores import StoredFile

@@ -4,8 +4,8 @@ import secrets
 
 from msgspec.structs import replace
 
-from .._internal.keys import prefix_end
-from .._internal.restore_positions import POSITION_PREFIX, RestorePosition, position_in, position_key
+from ...core.language.keys import prefix_end
+from ...core.wire.restore_positions import POSITION_PREFIX, RestorePosition, position_in, position_key
 from ..client import Client
 from ..errors import ConditionNotMet
 from .errors import RestoreSuperseded

@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from .._internal.restore_positions import TtlMode, position_in
+from ...core.wire.restore_positions import TtlMode, position_in
 from ..client import Client
 from ..errors import InvalidRequest, Reason
 from ..limits import MIB

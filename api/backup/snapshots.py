@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from threading import Lock
 
-from .._internal.wire.stored_rows import EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES, decode_entry_pairs
+from ...core.wire.stored_rows import EXPIRING_KIND, HEAD, HEAD_BYTES, PLAIN_KIND, TTL_BYTES, decode_entry_pairs
 from ..client import Client
 from ..errors import Reason, RingholdError, error_for
 from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ReadInstantResponse

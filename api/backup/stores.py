@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from .._internal.host.durability import make_directory, sync_directory_if_supported, write_durably
+from ...core.host.durability import make_directory, sync_directory_if_supported, write_durably
 from .errors import BackupDamaged, DestinationFailed
 
 

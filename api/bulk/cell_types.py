@@ -6,8 +6,8 @@ from datetime import datetime, time
 from typing import NamedTuple, Self
 from zoneinfo import ZoneInfo
 
-from .._internal.documents.json_forms import TypeName, parse_index_value
-from .._internal.indexes.index_values import encode_index_value
+from ...core.language.documents.json_forms import TypeName, parse_index_value
+from ...core.language.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
 from .errors import InvalidOptions
 

@@ -6,8 +6,8 @@ from typing import Annotated, Generic, TypeVar
 
 import msgspec
 
+from ...core.host.durability import sync_directory_if_supported, write_durably
 from ...ring.hashing import PARTITIONS_MAX
-from .._internal.host.durability import sync_directory_if_supported, write_durably
 from ..limits import MIB
 from .errors import BulkError, InvalidOptions
 

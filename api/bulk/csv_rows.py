@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain, tee
 
-from .._internal.listing import count_text
+from ...core.text.listing import count_text
 from .delimiters import COMMA, DELIMITERS, TAB, Split, choose_split
 from .formats import Quotes
 from .headers import TableColumns, check_is_header, find_header, header_at, header_width_min, needs_evidence

@@ -13,7 +13,7 @@ See docs/reference/files.md.
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from .._internal.listing import count_text
+from ...core.text.listing import count_text
 from .headers import has_required, name_count, width_of
 from .layout import FileLayout
 from .rows import RowError, quoted_names

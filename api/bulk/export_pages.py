@@ -11,7 +11,7 @@ from functools import partial
 from threading import Event, Thread
 from typing import TYPE_CHECKING, TypeAlias
 
-from .._internal.keys import prefix_end
+from ...core.language.keys import prefix_end
 from ..client import Client, Record
 from ..errors import InvalidRequest, Reason, RingholdError, number_in
 from .checkpoints import ExportPosition

@@ -9,10 +9,10 @@ from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, TypedDict, Unpack, cast
 
-from .._internal.arguments import Text, to_bytes
-from .._internal.host import system
-from .._internal.host.durability import FILE_MODE, sync_directory_if_supported
-from .._internal.keys import prefix_end
+from ...core.host import system
+from ...core.host.durability import FILE_MODE, sync_directory_if_supported
+from ...core.language.arguments import Text, to_bytes
+from ...core.language.keys import prefix_end
 from ..client import Client
 from ..errors import Reason, RingholdError
 from ..limits import MIB

@@ -10,8 +10,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import Any
 
-from .._internal.listing import listed
-from .._internal.values.paths import PATH_NAMES_MAX, Path, path_text
+from ...core.language.values.paths import PATH_NAMES_MAX, Path, path_text
+from ...core.text.listing import listed
 from .field_spellings import ROWS_EXAMINED_MAX
 from .rows import ImportWarnings, Row
 

@@ -4,8 +4,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from .._internal.listing import listed
-from .._internal.values.paths import NAME, Path, escaped_name, path_text
+from ...core.language.values.paths import NAME, Path, escaped_name, path_text
+from ...core.text.listing import listed
 from .rows import ImportWarnings, quoted_names
 
 ROWS_EXAMINED_MAX = 100

@@ -4,7 +4,7 @@ from enum import StrEnum
 from importlib.util import find_spec
 from pathlib import Path
 
-from .._internal.host.installation import install_advice
+from ...core.host.installation import install_advice
 from .errors import InvalidOptions
 
 

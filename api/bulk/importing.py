@@ -10,8 +10,8 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from .._internal.listing import count_text
-from .._internal.wording import worded
+from ...core.text.listing import count_text
+from ...core.text.wording import worded
 from ..client import Client
 from ..errors import RingholdError
 from .checkpoints import RULES, CheckpointFile, ImportPosition

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple, Self, TypeAlias
 from zoneinfo import ZoneInfo
 
-from .._internal.documents.json_forms import TypeName
+from ...core.language.documents.json_forms import TypeName
 from .cell_types import ColumnType
 from .errors import InvalidOptions
 from .formats import Format, Quotes, format_of

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from itertools import chain, zip_longest
 from typing import Self
 
+from ...core.wire.batch_sizes import BatchSizes
+from ...core.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...ring.hashing import partition_of
-from .._internal.batch_sizes import BatchSizes
-from .._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..client import Client, RequestOutcome, Set
 from ..client import OperationResult as Result
 from ..client.operations import literal_ttl

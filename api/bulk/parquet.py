@@ -12,7 +12,7 @@ from typing import Any, BinaryIO
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from .._internal.documents.json_forms import index_value_json
+from ...core.language.documents.json_forms import index_value_json
 from ..limits import MIB
 from .headers import check_required, column_names, warn_of_repeated_names
 from .layout import TEXT, FileLayout

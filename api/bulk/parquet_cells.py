@@ -15,7 +15,7 @@ from uuid import UUID
 import pyarrow as pa
 from pyarrow import types
 
-from .._internal.documents.json_forms import json_bytes
+from ...core.language.documents.json_forms import json_bytes
 from .headers import column_names
 from .iso_times import date_text, duration_text, time_text, timestamp_text
 from .record_fields import ENCODER

@@ -1,6 +1,6 @@
 """The fields of an exported record in JSON Lines and CSV, in both directions. Every record is read back exactly.
 
-The JSON is that of api/_internal/documents/json_forms.py. See docs/reference/files.md.
+The JSON is that of core/language/documents/json_forms.py. See docs/reference/files.md.
 """
 
 import csv
@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from .._internal.documents.json_forms import expiry_text, indexes_json, parse_record, record_json
-from .._internal.escaping import UNSAFE, escaped_json
+from ...core.language.documents.json_forms import expiry_text, indexes_json, parse_record, record_json
+from ...core.text.escaping import UNSAFE, escaped_json
 from ..client import Record
 from ..errors import InvalidRequest
 from .layout import EXPORT_FIELDS

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, TypeAlias
 
-from .._internal.listing import listed
+from ...core.text.listing import listed
 
 FIELDS_SHOWN_MAX = 50
 NAME_CHARACTERS_SHOWN_MAX = 80

@@ -10,8 +10,8 @@ from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from .._internal.documents.json_forms import TypeName, parse_index_value
-from .._internal.indexes.index_values import encode_index_value
+from ...core.language.documents.json_forms import TypeName, parse_index_value
+from ...core.language.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
 from .cell_types import GROUPED_NUMBER, MISREAD_AS_ISO, UnfitCell, without_separators
 from .extended_json import ExtendedJsonFields

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from .._internal.documents.json_forms import TypeName
+from ...core.language.documents.json_forms import TypeName
 from .cell_types import (
     AMBIGUOUS_COMMA,
     GROUPED_NUMBER,

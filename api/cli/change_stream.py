@@ -5,15 +5,15 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from .._internal.documents.json_forms import parse_token, token_text
-from .._internal.host.durability import sync_directory_if_supported, write_durably
-from .._internal.wire.watch_token import decode_watch_token
+from ...core.host.durability import sync_directory_if_supported, write_durably
+from ...core.language.documents.json_forms import parse_token, token_text
+from ...core.wire.watch_token import decode_watch_token
 from ..client import Change, Watch
 from ..client._transport.contexts import FILE_BYTES_MAX, read_text
 from ..errors import TRANSIENT_ERRORS, Reason
-from .errors import CommandFailed, print_note
-from .output import OutputFormat, json_line, printable, tab_separated, write_stdout
-from .views.records import undated_record_fields
+from ..views.errors import CommandFailed, print_note
+from ..views.output import OutputFormat, json_line, printable, tab_separated, write_stdout
+from ..views.records import undated_record_fields
 
 RETRY_PAUSE_S = 0.1
 SAVE_INTERVAL_S = 1.0

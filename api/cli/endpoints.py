@@ -13,9 +13,9 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from .._internal.wire.addresses import parse_address
-from .._internal.wire.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
-from .._internal.wire.dialer import Dialer
+from ...core.text.addresses import parse_address
+from ...core.text.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
+from ..client._transport.dialer import Dialer
 from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:

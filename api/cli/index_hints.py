@@ -6,11 +6,11 @@ from contextlib import suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
-from .._internal.listing import count_text
-from .._internal.values.paths import escaped_name
+from ...core.language.values.paths import escaped_name
+from ...core.text.listing import count_text
 from ..errors import RingholdError
-from .errors import print_note
-from .output import printable
+from ..views.errors import print_note
+from ..views.output import printable
 
 if TYPE_CHECKING:
     from ..client import Client, DeclaredIndex

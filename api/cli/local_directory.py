@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ..errors import RingholdError
-from .errors import LOCAL_DIRECTORY, CommandFailed, UsageError, error_message, exit_code_of, runnable
+from ..views.errors import LOCAL_DIRECTORY, CommandFailed, UsageError, error_message, exit_code_of, runnable
 
 if TYPE_CHECKING:
-    from .._internal.local.directories import DirectoryLease
+    from ...core.local.directories import DirectoryLease
 
 CREATING_COMMANDS = ("set", "incr", "import", "index create", "backup restore")
 """The commands that may create a database. All others need an existing one, so that a mistyped path is an error."""
@@ -25,7 +25,7 @@ class LocalDirectory:
 
     def lease(self) -> "DirectoryLease":
         """Keeps the node running until the command ends, at most. Raises CommandFailed."""
-        from .._internal.local.opening import lease_directory
+        from ...core.local.opening import lease_directory
 
         try:
             # An upgrade would lock out an application that still has an earlier release than this command.

@@ -4,9 +4,9 @@ import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from .._internal.wording import IS_COMMAND_LINE
+from ...core.text.wording import IS_COMMAND_LINE
 from ..errors import RingholdWarning
-from .errors import print_note, with_option_names
+from ..views.errors import print_note, with_option_names
 
 
 @contextmanager

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar, cast
 
-from .._internal.arguments import parse_endpoints
-from .._internal.host.files import utf8_text
-from .._internal.keys import WILDCARD_ENDS
+from ...core.host.files import utf8_text
+from ...core.language.arguments import parse_endpoints
+from ...core.language.keys import WILDCARD_ENDS
 from ..limits import MIB
+from ..views.errors import UsageError, cannot_read
+from ..views.output import OutputFormat, OutputView, show
 from .endpoints import check_endpoints
-from .errors import UsageError, cannot_read
 from .local_directory import LocalDirectory
-from .output import OutputFormat, OutputView, show
 from .parsers import checked_output, seconds_parser, shared_option
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from .._internal.durations import duration_of
+from ...core.text.durations import duration_of
 from .plain_values import convert_plain_values
 
 PANEL = "Common options"

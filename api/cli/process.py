@@ -14,9 +14,9 @@ from contextlib import contextmanager, suppress
 from types import TracebackType
 from typing import NoReturn
 
-from .._internal.host.system import IS_POSIX, is_broken_pipe
+from ...core.host.system import IS_POSIX, is_broken_pipe
 from ..errors import RingholdError
-from .errors import AbortCode, CommandFailed, ExitCode, print_error, report_failure
+from ..views.errors import AbortCode, CommandFailed, ExitCode, print_error, report_failure
 
 UNHELD_LOCK_MESSAGES = ("release unlocked lock", "cannot release un-acquired lock")
 

@@ -14,8 +14,8 @@ from typing import Annotated, Any, cast
 
 import typer
 
+from ..views.errors import AbortCode, ExitCode, UsageError
 from .declarations import Commands, examples, option, with_shared_options
-from .errors import AbortCode, ExitCode, UsageError
 from .notes import warnings_as_notes
 from .options import ClientOptions
 from .parsers import CommandGroup, command_name

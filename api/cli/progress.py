@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, BinaryIO
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, TextColumn, TimeRemainingColumn
 
-from .views.moves import copied_text
-from .views.snapshot_transfers import copies_text
+from ..views.moves import copied_text
+from ..views.snapshot_transfers import copies_text
 
 if TYPE_CHECKING:
     from ..bulk import ExportCounts

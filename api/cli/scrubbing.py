@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 import grpc
 from rich.console import RenderableType
 
-from .._internal.listing import count_text
-from .._internal.wire.channels import open_channel
-from .._internal.wire.status import from_rpc_error
+from ...core.text.listing import count_text
+from ...core.wire.channels import open_channel
+from ...core.wire.status import from_rpc_error
 from ..client._core.access import credentials
 from ..client._core.config import ClientConfig
 from ..client._core.wire import result_of
@@ -18,10 +18,10 @@ from ..client.results import UnhealthyReplica
 from ..errors import RingholdError
 from ..proto.ringhold.v1.cluster_pb2 import Damage, ScrubRequest
 from ..proto.ringhold.v1.cluster_pb2_grpc import ClusterStub
+from ..views.cluster import unhealthy_text
+from ..views.output import OutputView, borderless_table, size_text, stacked, styled, tab_separated
 from .options import ClientOptions
-from .output import OutputView, borderless_table, size_text, stacked, styled, tab_separated
 from .progress import progress_bar
-from .views.cluster import unhealthy_text
 
 
 @dataclass(slots=True)

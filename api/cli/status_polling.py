@@ -5,12 +5,12 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from .._internal.wire.old_clusters import check_level
+from ...core.wire.old_clusters import check_level
 from ..errors import RingholdError, Unavailable
-from .errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
-from .output import OutputFormat, console, json_line, tab_separated, write_stdout
-from .views.cluster import status_table, status_view
-from .views.moves import blocking_events, events_between, stall_events
+from ..views.cluster import status_table, status_view
+from ..views.errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
+from ..views.moves import blocking_events, events_between, stall_events
+from ..views.output import OutputFormat, console, json_line, tab_separated, write_stdout
 
 if TYPE_CHECKING:
     from ..client import Client, ClusterStatus

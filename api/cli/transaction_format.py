@@ -9,18 +9,18 @@ from datetime import timedelta
 from decimal import Decimal
 from typing import Any, NamedTuple, cast
 
-from .._internal.arguments import to_bytes
-from .._internal.documents.json_forms import parse_token
-from .._internal.documents.relations import check_relation
-from .._internal.durations import NEVER, parse_ttl
-from .._internal.wire.read_tokens import decode_read_token
-from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
+from ...core.language.arguments import to_bytes
+from ...core.language.documents.json_forms import parse_token
+from ...core.language.documents.relations import check_relation
+from ...core.text.durations import NEVER, parse_ttl
+from ...core.wire.read_tokens import decode_read_token
+from ...core.wire.transactions import OPERATOR_SIGNS, Operator
 from ..client.operations import Compare, CompareField, CompareNumber, CompareRead, Comparison, JsonOperand, Operation
 from ..errors import InvalidRequest, Reason
-from .errors import CommandFailed, UsageError
-from .output import OutputView
+from ..views.errors import CommandFailed, UsageError
+from ..views.output import OutputView
+from ..views.words import QUOTED, split_words, unquoted
 from .parsers import repetition_text
-from .words import QUOTED, split_words, unquoted
 
 SECTIONS = ("compares", "success", "failure")
 """The sections of a transaction, each of which ends with an empty line."""

@@ -6,6 +6,7 @@
 from importlib import import_module as _import_module
 from typing import TYPE_CHECKING
 
+from ...core.language.indexes.index_values import decode_index_value, encode_index_value
 from ...ring.access import (
     DeleteAllUsers,
     DeleteRole,
@@ -17,7 +18,6 @@ from ...ring.access import (
     Token,
     User,
 )
-from .._internal.indexes.index_values import decode_index_value, encode_index_value
 from ..errors import (
     AccessDenied,
     BatchFailed,
@@ -143,10 +143,9 @@ from .results import (
 )
 
 if TYPE_CHECKING:
-    from .._internal.aggregates.results import Aggregate, AggregateGroup
+    from ...core.language.aggregates.results import Aggregate, AggregateGroup
     from ._async.admin import AsyncAdmin
     from ._async.client import AsyncClient
-    from ._async.collection import AsyncCollection
     from ._async.iterators import AsyncMatches, AsyncResults
     from ._async.queries import AsyncQuery
     from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
@@ -155,19 +154,20 @@ if TYPE_CHECKING:
     from ._async.transactions import AsyncTransactionScope
     from ._async.view import AsyncView, AsyncViewTransaction
     from ._async.watch import AsyncWatch
-    from ._blocking.collection import Collection
     from ._blocking.transaction_queries import TransactionQuery
     from ._blocking.transactions import TransactionScope
-    from ._models.model_checks import RecordProblem
-    from ._models.model_indexes import Index
-    from ._models.model_migrations import MigrationProgress
-    from ._models.models import ModelMismatch
+    from ._collections._async.collection import AsyncCollection
+    from ._collections._blocking.collection import Collection
+    from ._collections.checks import RecordProblem
+    from ._collections.indexes.definitions import Index
+    from ._collections.migrations import MigrationProgress
+    from ._core.model_mismatch import ModelMismatch
 else:
     _LOADED_ON_USE = {
-        ".._internal.aggregates.results": ("Aggregate", "AggregateGroup"),
+        "ringhold.core.language.aggregates.results": ("Aggregate", "AggregateGroup"),
         "._async.admin": ("AsyncAdmin",),
         "._async.client": ("AsyncClient",),
-        "._async.collection": ("AsyncCollection",),
+        "._collections._async.collection": ("AsyncCollection",),
         "._async.iterators": ("AsyncMatches", "AsyncResults"),
         "._async.queries": ("AsyncQuery",),
         "._async.recipes": ("AsyncCounter", "AsyncElection", "AsyncLock", "AsyncRateLimiter"),
@@ -176,13 +176,13 @@ else:
         "._async.transactions": ("AsyncTransactionScope",),
         "._async.view": ("AsyncView", "AsyncViewTransaction"),
         "._async.watch": ("AsyncWatch",),
-        "._blocking.collection": ("Collection",),
+        "._collections._blocking.collection": ("Collection",),
         "._blocking.transaction_queries": ("TransactionQuery",),
         "._blocking.transactions": ("TransactionScope",),
-        "._models.model_checks": ("RecordProblem",),
-        "._models.model_indexes": ("Index",),
-        "._models.model_migrations": ("MigrationProgress",),
-        "._models.models": ("ModelMismatch",),
+        "._collections.checks": ("RecordProblem",),
+        "._collections.indexes.definitions": ("Index",),
+        "._collections.migrations": ("MigrationProgress",),
+        "._core.model_mismatch": ("ModelMismatch",),
     }
 
     def __getattr__(name: str) -> type:

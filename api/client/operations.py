@@ -16,7 +16,7 @@ from uuid import UUID
 from google.protobuf.message import Message
 from typing_extensions import TypeVar
 
-from .._internal.arguments import (
+from ...core.language.arguments import (
     Duration,
     Text,
     check_anchor,
@@ -31,17 +31,17 @@ from .._internal.arguments import (
     value_bytes,
     wrong_type,
 )
-from .._internal.documents.json_values import digits_of, encode_json
-from .._internal.documents.untyped_json import encode_patched, limited_patch_depth
-from .._internal.indexes.index_values import (
+from ...core.language.documents.json_values import digits_of, encode_json
+from ...core.language.documents.untyped_json import encode_patched, limited_patch_depth
+from ...core.language.indexes.index_values import (
     INDEX_VALUE,
     INDEX_VALUE_TYPES,
     CompoundValue,
     IndexValue,
     encode_index_value,
 )
-from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
-from .._internal.wording import worded
+from ...core.text.wording import worded
+from ...core.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
 from ..limits import name_key
 from ..proto.ringhold.v1 import kv_pb2
@@ -237,7 +237,9 @@ class Patch(Conditional):
     def _checked_merge(self) -> bytes:
         merge = merge_text(self.merge)
         if not check_bool("literal_names", self.literal_names) and merge:
-            from .._internal.documents.patch_names import check_names  # an application without patches starts faster
+            from ...core.language.documents.patch_names import (
+                check_names,  # an application without patches starts faster
+            )
 
             check_names(merge)
         return merge
@@ -250,7 +252,7 @@ class Patch(Conditional):
         return any(isinstance(amount, str) for amount in (self.add or {}).values())
 
     def _fill_edits(self, edits: kv_pb2.Edits) -> None:
-        from .._internal.documents.edit_arguments import (  # an application without edits starts faster
+        from ...core.language.documents.edit_arguments import (  # an application without edits starts faster
             fill_edits,
             fill_new_ttl,
         )
@@ -393,7 +395,7 @@ def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
 
 def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
     """Returns the wire form of a number or field comparison. Raises InvalidRequest, as the node would."""
-    from .._internal.documents.relations import check_relation  # an application without relations starts faster
+    from ...core.language.documents.relations import check_relation  # an application without relations starts faster
 
     path, operand = "", python_scalar(compare.operand)
     if isinstance(compare, CompareField) and not (

@@ -10,8 +10,8 @@ from typing import Any, Generic, NamedTuple
 
 from typing_extensions import TypeVar
 
+from ...core.language.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ...ring.node import NodeDescriptor
-from .._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ..errors import RingholdError
 
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)

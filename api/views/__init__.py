@@ -1,1 +1,5 @@
-"""Formats results as a table, as JSON and as plain text. Imported only when there is a result to print."""
+"""How results and errors are shown to people, on the command line and in the console. It is not a public interface.
+
+A module formats one kind of result as a table, as JSON and as plain text, with the tools of output.py. It may use the
+client's result types, but no command.
+"""

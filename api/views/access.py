@@ -5,12 +5,12 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from ..output import Json, OutputView, Unwrapped, borderless_table, printable, stacked, styled, tab_separated
+from .output import Json, OutputView, Unwrapped, borderless_table, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client import AccessList, AuthenticatedUser, Grant, Role
+    from ..client import AccessList, AuthenticatedUser, Grant, Role
 
 YEAR_10000_MS = 253_402_300_800_000
 """`datetime` ends here."""

@@ -5,12 +5,12 @@ from dataclasses import asdict
 from itertools import accumulate
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..output import OutputView, borderless_table, console, printable, size_text, stacked, styled, tab_separated
+from .output import OutputView, borderless_table, console, printable, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client.results import ClusterActivity, NodeActivity, SlowRequest
+    from ..client.results import ClusterActivity, NodeActivity, SlowRequest
 
 WIDE_COLUMNS_MIN = 120
 """On a narrower terminal a slow request has only its longest stage, and cells are cut so that each row has one line."""

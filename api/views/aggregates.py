@@ -5,10 +5,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from ..._internal.aggregates.results import Aggregate, AggregateGroup, report_of
-from ..._internal.documents.json_layout import on_one_line
-from ..._internal.escaping import escaped_json
-from ..output import borderless_table, styled, tab_separated
+from ...core.language.aggregates.results import Aggregate, AggregateGroup, report_of
+from ...core.language.documents.json_layout import on_one_line
+from ...core.text.escaping import escaped_json
+from .output import borderless_table, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

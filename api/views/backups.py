@@ -5,16 +5,16 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from ....ring.access import Role, Token, User
-from ..._internal.listing import count_text
-from ...errors import format_key
-from ..output import Json, OutputView, borderless_table, size_text, stacked, styled, tab_separated
+from ...core.text.listing import count_text
+from ...ring.access import Role, Token, User
+from ..errors import format_key
+from .output import Json, OutputView, borderless_table, size_text, stacked, styled, tab_separated
 from .restore_points import moment_text, series_json, series_lines
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...backup import BackupManifest, ListedBackup, ListedSeries, RestoreCounts, RestorePlan, VerifiedPoints
+    from ..backup import BackupManifest, ListedBackup, ListedSeries, RestoreCounts, RestorePlan, VerifiedPoints
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

@@ -4,17 +4,17 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from ..._internal.durations import duration_text
-from ..._internal.listing import count_text
-from ..errors import runnable
-from ..output import OutputView, Unwrapped, borderless_table, number_view, size_text, stacked, styled, tab_separated
+from ...core.text.durations import duration_text
+from ...core.text.listing import count_text
 from .cluster import natural_order
+from .errors import runnable
 from .moves import group_field, group_name
+from .output import OutputView, Unwrapped, borderless_table, number_view, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client.results import ClusterChange, NodeLoad, PlannedMove
+    from ..client.results import ClusterChange, NodeLoad, PlannedMove
 
 MOVES_SHOWN_MAX = 50  # rows of the table of planned moves
 

@@ -7,13 +7,15 @@ from operator import attrgetter
 from time import gmtime, strftime, time
 from typing import TYPE_CHECKING
 
-from ..._internal.documents.json_forms import indexes_json
-from ..._internal.durations import duration_text
-from ..._internal.listing import count_text
-from ..._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
-from ..errors import CommandFailed, runnable
-from ..index_values import index_value_text
-from ..output import (
+from ...core.language.documents.json_forms import indexes_json
+from ...core.text.durations import duration_text
+from ...core.text.listing import count_text
+from ...core.text.open_nodes import CLOSING_ADVICE, open_nodes_text
+from .errors import CommandFailed, runnable
+from .health import HEALTH_STYLES, problem_lines
+from .index_values import index_value_text
+from .moves import group_name, move_parts
+from .output import (
     OutputView,
     Unwrapped,
     borderless_table,
@@ -24,8 +26,6 @@ from ..output import (
     styled,
     tab_separated,
 )
-from .health import HEALTH_STYLES, problem_lines
-from .moves import group_name, move_parts
 from .snapshot_transfers import copy_parts
 from .waiting_transactions import cluster_transactions, transactions_text
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
     from rich.text import Text
 
-    from ...client.results import (
+    from ..client.results import (
         ChangeHistory,
         ClusterStatus,
         ClusterTopology,

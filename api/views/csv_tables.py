@@ -13,18 +13,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from ..._internal.documents.json_texts import is_too_deep
-from ..._internal.escaping import escaped, escaped_json
-from ..._internal.listing import count_text
-from ..._internal.values.paths import NoValue, escaped_name, names_of, values_at
-from ...bulk.headers import column_names
-from ...bulk.record_fields import FORMULA, INNER_FORMULA, TEXT_MARK
-from ...limits import MIB
-from ..errors import CommandFailed, print_note
-from ..output import write_stdout
+from ...core.language.documents.json_texts import is_too_deep
+from ...core.language.values.paths import NoValue, escaped_name, names_of, values_at
+from ...core.text.escaping import escaped, escaped_json
+from ...core.text.listing import count_text
+from ..bulk.headers import column_names
+from ..bulk.record_fields import FORMULA, INNER_FORMULA, TEXT_MARK
+from ..limits import MIB
+from .errors import CommandFailed, print_note
+from .output import write_stdout
 
 if TYPE_CHECKING:
-    from ...client import Record
+    from ..client import Record
 
 KEY_COLUMN = "_key"
 VALUE_COLUMN = "_value"

@@ -6,9 +6,9 @@ from contextvars import ContextVar
 from enum import IntEnum
 from pathlib import Path
 
-from .._internal.escaping import escaped
-from .._internal.host.system import IS_POSIX
-from .._internal.local.suggestions import with_directory
+from ...core.host.system import IS_POSIX
+from ...core.local.suggestions import with_directory
+from ...core.text.escaping import escaped
 from ..errors import (
     ConditionNotMet,
     DuplicateValue,

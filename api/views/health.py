@@ -3,12 +3,12 @@
 from dataclasses import asdict, replace
 from typing import TYPE_CHECKING
 
-from ..output import OutputView, Unwrapped, styled, tab_separated
+from .output import OutputView, Unwrapped, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client.results import ClusterStatus
+    from ..client.results import ClusterStatus
 
 HEALTH_STYLES = {
     "HEALTHY": ("healthy", "green"),

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from .._internal.documents.json_forms import TypeName, index_bytes, parse_index_value, typed_text
-from .._internal.indexes.index_values import COMPOUND, IndexValue, UntypedText, split_fields, without_directions
+from ...core.language.documents.json_forms import TypeName, index_bytes, parse_index_value, typed_text
+from ...core.language.indexes.index_values import COMPOUND, IndexValue, UntypedText, split_fields, without_directions
 from .errors import UsageError
 from .output import printable
 

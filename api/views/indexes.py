@@ -3,19 +3,19 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ..._internal.indexes.time_zones import abbreviated
-from ..._internal.listing import count_text
-from ..errors import runnable
-from ..output import Json, OutputView, borderless_table, printable, stacked, styled, tab_separated
+from ...core.language.indexes.time_zones import abbreviated
+from ...core.text.listing import count_text
+from .errors import runnable
+from .output import Json, OutputView, borderless_table, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client import DeclaredIndex
+    from ..client import DeclaredIndex
 
 
 def definition_json(index: "DeclaredIndex") -> Json:
-    from ...client._core.declared_indexes import empty_build_text, outdated_text
+    from ..client._core.declared_indexes import empty_build_text, outdated_text
 
     return {
         "name": index.name,
@@ -104,7 +104,7 @@ def cancelled_view(name: str) -> OutputView:
 
 
 def warning_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
-    from ...client._core.declared_indexes import empty_build_text, outdated_text
+    from ..client._core.declared_indexes import empty_build_text, outdated_text
 
     lines = [f"{each.name} {text}" for each in indexes if (text := outdated_text(each))]
     if lines:

@@ -3,14 +3,14 @@
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..._internal.listing import count_text
-from ..output import borderless_table, size_text, stacked, styled
+from ...core.text.listing import count_text
 from .health import HEALTH_STYLES, health_text, reasons_text
+from .output import borderless_table, size_text, stacked, styled
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client.results import ClusterStatus, Move
+    from ..client.results import ClusterStatus, Move
 
 MOVES_SHOWN_MAX = 20  # rows of the table of moves
 STEP_ORDER = ("COPYING", "REMOVING", "UNKNOWN", "WAITING")

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from .._internal.documents.json_forms import json_bytes
-from .._internal.escaping import escaped, escaped_json
+from ...core.language.documents.json_forms import json_bytes
+from ...core.text.escaping import escaped, escaped_json
 from .errors import UsageError, print_note
 
 if TYPE_CHECKING:

@@ -7,15 +7,15 @@ from dataclasses import asdict
 from itertools import chain
 from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
-from ..._internal.documents.json_forms import expiry_text, found_value_json, index_value_json, record_json
-from ..._internal.documents.json_layout import indented, readable_json
-from ..._internal.indexes.index_values import TYPED_START, encode_index_value, without_directions
-from ..._internal.listing import count_text
-from ..._internal.slicing import finished
-from ...limits import KIB
-from ..errors import runnable
-from ..index_values import index_value_text
-from ..output import (
+from ...core.language.documents.json_forms import expiry_text, found_value_json, index_value_json, record_json
+from ...core.language.documents.json_layout import indented, readable_json
+from ...core.language.indexes.index_values import TYPED_START, encode_index_value, without_directions
+from ...core.language.slicing import finished
+from ...core.text.listing import count_text
+from ..limits import KIB
+from .errors import runnable
+from .index_values import index_value_text
+from .output import (
     Json,
     OutputView,
     Unwrapped,
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from rich.table import Table
     from rich.text import Text
 
-    from ...client import IndexSize, Match, QueryExplanation, Record, Resolution, Results, ValueCount
+    from ..client import IndexSize, Match, QueryExplanation, Record, Resolution, Results, ValueCount
 
 Item = TypeVar("Item")
 

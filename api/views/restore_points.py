@@ -4,15 +4,15 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from ..._internal.listing import count_text
-from ..output import Json, OutputView, size_text, stacked, styled, tab_separated
+from ...core.text.listing import count_text
+from .output import Json, OutputView, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
-    from ...backup import FrozenPoint, ListedSeries, Promotion, PromotionPlan
+    from ..backup import FrozenPoint, ListedSeries, Promotion, PromotionPlan
 
 
 def moment_text(time_ms: int) -> str:
-    from ...backup.continuous.moments import time_text
+    from ..backup.continuous.moments import time_text
 
     return time_text(time_ms)
 

@@ -7,14 +7,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from ..._internal.durations import duration_text
-from ..output import borderless_table, size_text, styled
+from ...core.text.durations import duration_text
 from .moves import group_field, group_name
+from .output import borderless_table, size_text, styled
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client.results import ReplicaCopy
+    from ..client.results import ReplicaCopy
 
 COPIES_SHOWN_MAX = 20
 

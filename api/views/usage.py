@@ -4,13 +4,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
-from ...errors import format_key
-from ..output import OutputView, borderless_table, printable, size_text, stacked, styled, tab_separated
+from ..errors import format_key
+from .output import OutputView, borderless_table, printable, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...client import PrefixUsage, QuotaUsage, Usage
+    from ..client import PrefixUsage, QuotaUsage, Usage
 
 ALL_KEYS = "(all keys)"
 

@@ -3,10 +3,10 @@
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from ..._internal.listing import count_text
+from ...core.text.listing import count_text
 
 if TYPE_CHECKING:
-    from ...client.results import ClusterStatus, WaitingTransactions
+    from ..client.results import ClusterStatus, WaitingTransactions
 
 SUMMED = ("prepared_parts", "overdue_parts", "waiting_commands", "waiting_reads", "decisions", "claims")
 

@@ -4,7 +4,7 @@ import os
 import re
 import string
 
-from .._internal.escaping import escaped
+from ...core.text.escaping import escaped
 from .errors import UsageError
 
 QUOTED = r"""(?:"(?:[^"\\]|\\.)*+"|\$'(?:[^'\\]|\\.)*+'|'[^']*+')"""

@@ -7,9 +7,9 @@ from typing import Any
 
 import grpc
 
-from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.client._core import wire
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.channels import open_channel
 
 from ..errors import BenchmarkFailed
 from ..servers import POLL_S

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from ringhold import Client, Grant, Right, Role
-from ringhold.node.tls.creation import CertificateAuthority, create_authority
+from ringhold.node.base.tls.creation import CertificateAuthority, create_authority
 
 from ..errors import BenchmarkFailed
 from ..etcd import EtcdServers

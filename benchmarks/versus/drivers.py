@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from ringhold import AsyncClient, Client, Increment, Set, Tls
-from ringhold.api._internal.wire.channels import open_channel
+from ringhold.core.wire.channels import open_channel
 
 from . import sales
 from .postgresql_drivers import AsyncPostgreSql, PostgreSql

@@ -8,9 +8,9 @@ from random import Random
 import grpc
 
 from ringhold import Set
-from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.channels import open_channel
 
 from .. import etcd, ghz
 from ..bodies import VALUE, key_of

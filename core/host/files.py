@@ -4,7 +4,7 @@ import errno
 import os
 from codecs import BOM_UTF8
 
-from ...limits import MIB
+from ...api.limits import MIB
 
 PEM_BYTES_MAX = 16 * MIB
 """The limit for files of certificates and keys. The CAs of a system take about 200 KiB."""

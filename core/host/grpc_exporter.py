@@ -12,7 +12,7 @@ from opentelemetry.exporter.otlp.proto.grpc.trace_exporter import OTLPSpanExport
 from opentelemetry.sdk.trace import ReadableSpan
 from opentelemetry.sdk.trace.export import SpanExporter, SpanExportResult
 
-from .host.forks import ATTEMPT_PATIENCE_S, FORKS
+from .forks import ATTEMPT_PATIENCE_S, FORKS
 
 
 class ForkSafeExporter(SpanExporter):

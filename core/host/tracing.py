@@ -9,7 +9,7 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Span, StatusCode, TracerProvider, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from ..errors import Reason
+from ...api.errors import Reason
 
 FLUSH_S_MAX = 1.0
 """How long the end of a process waits for a collector. The SDK would wait for 30 s."""

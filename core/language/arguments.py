@@ -15,10 +15,10 @@ from enum import Enum, auto
 from math import ceil, isnan
 from typing import Any, TypeAlias, TypeVar
 
-from ..errors import InvalidRequest, Reason
-from ..limits import TTL_MS_MAX
-from .wire.addresses import InvalidAddress, parse_address
-from .wording import worded
+from ...api.errors import InvalidRequest, Reason
+from ...api.limits import TTL_MS_MAX
+from ..text.addresses import InvalidAddress, parse_address
+from ..text.wording import worded
 
 Text: TypeAlias = bytes | str
 Duration: TypeAlias = float | timedelta

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ..limits import Limits
+from ...api.limits import Limits
 
 KEY_BYTES_MAX = Limits().key_bytes_max
 

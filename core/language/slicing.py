@@ -12,7 +12,7 @@ Sliced: TypeAlias = Generator[int, None, Result]
 """A computation that yields its work since the last yield wherever it may pause (docs/internals/network.md)."""
 
 WORK_PER_SLICE = 32 * 1024
-"""A node pauses after this work (node/runtime/slices.py): under half a millisecond, which a Get may have to wait.
+"""A node pauses after this work (node/base/runtime/slices.py): under half a millisecond, which a Get may have to wait.
 
 This is the one budget. Other modules name the prices of their items, and derive their sizes from it.
 """

@@ -20,7 +20,7 @@ from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
-from ...errors import Reason, Unavailable
+from ...api.errors import Reason, Unavailable
 from ..host.durability import make_directory
 from ..host.interpreter import node_environment, python_executable
 from ..host.system import now_s

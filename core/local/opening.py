@@ -6,11 +6,11 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from ...errors import InvalidRequest, Reason
-from ..arguments import Duration, check_seconds
+from ...api.errors import InvalidRequest, Reason
 from ..host.installation import has_nodes
 from ..host.interpreter import NEEDS_POSIX
 from ..host.system import IS_POSIX
+from ..language.arguments import Duration, check_seconds
 
 if TYPE_CHECKING:
     from .directories import DirectoryLease

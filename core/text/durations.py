@@ -3,7 +3,7 @@
 import re
 from datetime import timedelta
 
-from ..errors import InvalidRequest, Reason
+from ...api.errors import InvalidRequest, Reason
 
 UNITS = {"ms": "milliseconds", "s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 PART = r"([0-9]{1,8}(?:\.[0-9]{1,6})?)(ms|[smhd])"

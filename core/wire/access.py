@@ -3,7 +3,8 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ....ring.access import (
+from ...api.proto.ringhold.v1 import auth_pb2
+from ...ring.access import (
     KNOWN_RIGHTS,
     RIGHT_NAMES,
     UNKNOWN_RIGHT_PREFIX,
@@ -21,7 +22,6 @@ from ....ring.access import (
     Token,
     User,
 )
-from ...proto.ringhold.v1 import auth_pb2
 from .changes import OPERATIONS_MAX, change_invalid
 
 RIGHT_NUMBERS: Mapping[Right, Any] = {right: number for number, right in RIGHT_NAMES.items()}

@@ -5,10 +5,10 @@ The client validates a ChangeRequest before it sends it, and each node validates
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ....ring.node import NAME_CHARACTERS_MAX
-from ....ring.topology import HEAL_AFTER_S_MAX, HISTORY_BYTES_RANGE, HISTORY_S_RANGE, NODES_MAX, REPLICATION_FACTOR_MAX
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation, Maintenance
+from ...api.errors import InvalidRequest, Reason
+from ...api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation, Maintenance
+from ...ring.node import NAME_CHARACTERS_MAX
+from ...ring.topology import HEAL_AFTER_S_MAX, HISTORY_BYTES_RANGE, HISTORY_S_RANGE, NODES_MAX, REPLICATION_FACTOR_MAX
 
 OPERATIONS_MAX = 1_000
 """Operations in one ChangeRequest. Each one computes the placement of all partitions."""

@@ -5,8 +5,8 @@ A claim lists the keys that may hold one value of a unique index, so a lookup ne
 
 from collections.abc import Sequence
 
-from ...proto.ringhold.v1 import kv_pb2
-from ..indexes.index_values import COMPOUND, split_fields
+from ...api.proto.ringhold.v1 import kv_pb2
+from ..language.indexes.index_values import COMPOUND, split_fields
 
 
 def key_of_claim(entry: bytes) -> bytes:

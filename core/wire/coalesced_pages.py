@@ -10,11 +10,11 @@ nothing of it. A response that can't be divided with certainty is dropped. See d
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
-from ...errors import Overloaded
-from ...limits import KIB
-from ...proto.ringhold.v1 import kv_pb2, queries_pb2
-from ..filters.equalities import Equality, equality_in
-from ..indexes.index_values import COMPOUND, TYPED_START, split_fields
+from ...api.errors import Overloaded
+from ...api.limits import KIB
+from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ..language.filters.equalities import Equality, equality_in
+from ..language.indexes.index_values import COMPOUND, TYPED_START, split_fields
 from . import page_token
 from .merge import VALUE_END
 from .positions import criteria_checksum
@@ -178,7 +178,7 @@ def _by_inferred_value(lookups: Sequence[CoalescedLookup]) -> dict[object, set[b
     if lookups[0].field or not lookups[0].request.infer_types:
         return texts
     # An application that only calls `find` starts faster without this.
-    from ..documents.json_forms import inferred_value
+    from ..language.documents.json_forms import inferred_value
 
     for lookup in lookups:
         assert isinstance(lookup.value, bytes), "only a filter has other values"
@@ -202,9 +202,9 @@ def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
 def _field_values(lookup: CoalescedLookup, items: Sequence[Any]) -> list[Any]:
     """Each record's field, converted as the nodes compared it. None for another type, or a large or lax record."""
     # An application that only calls `find` starts faster without these.
-    from ..filters.conditions import Compare
-    from ..filters.parsing import parse_filter
-    from ..values.comparisons import reading_of
+    from ..language.filters.conditions import Compare
+    from ..language.filters.parsing import parse_filter
+    from ..language.values.comparisons import reading_of
 
     equality = parse_filter(lookup.request.criteria.filter)
     assert isinstance(equality.root, Compare)

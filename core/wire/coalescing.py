@@ -12,7 +12,7 @@ Threads use this without a lock, as they do client/_core/window.py. A race can o
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from ...errors import Overloaded, RingholdError
+from ...api.errors import Overloaded, RingholdError
 from .coalesced_pages import CoalescedLookup, divide, is_small
 
 COLLECTING_S_MAX = 0.02

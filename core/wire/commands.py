@@ -1,7 +1,7 @@
 """The format of request ids, and the limits and ids of the commands into which a gateway splits a batch.
 
-Mutations that share a partition and a request_id fill one command after the other (node/gateway/batches.py). Nodes and
-clients must agree on the ids: a client that got no answer to a batch uses them to resolve the right command.
+Mutations that share a partition and a request_id fill one command after the other (node/requests/gateway/batches.py).
+Nodes and clients must agree on the ids: a client that got no answer to a batch uses them to resolve the right command.
 """
 
 REQUEST_ID_BYTES = 16
@@ -15,7 +15,7 @@ DRAWN_MARK = b"\xffRh\x01"
 """Ends a *drawn* id: one that a Python client has generated at random, and that the application has not chosen.
 
 A retry with such an id must bring its *anchor*, the log time from which the outcome is kept. For a chosen id, the
-cluster can instead record the time of the first attempt, and use that (node/router/anchors.py).
+cluster can instead record the time of the first attempt, and use that (node/requests/router/anchors.py).
 """
 DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 

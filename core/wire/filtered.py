@@ -7,9 +7,9 @@ does anything else.
 from copy import copy
 from typing import TypeAlias, TypeVar
 
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import kv_pb2
-from ..indexes.selections import require_select
+from ...api.errors import InvalidRequest, Reason
+from ...api.proto.ringhold.v1 import kv_pb2
+from ..language.indexes.selections import require_select
 
 Filterable: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 Request = TypeVar("Request", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)

@@ -1,8 +1,8 @@
 """Finds the hash tag of all results, so that only its partition is asked. See docs/internals/query-execution.md."""
 
-from ....ring.hashing import hashed_part
-from ...proto.ringhold.v1 import kv_pb2, queries_pb2
-from ..keys import prefix_end
+from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ...ring.hashing import hashed_part
+from ..language.keys import prefix_end
 
 
 def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes | None:

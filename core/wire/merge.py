@@ -1,6 +1,6 @@
 """Merges the answers of several nodes into one page of an index query or a scan, in a gateway or in a client.
 
-A *pair* is an escaped index value followed by a key, or in a scan only the key (node/storage/keyspace.py).
+A *pair* is an escaped index value followed by a key, or in a scan only the key (node/state/storage/keyspace.py).
 Each node returns its matches in the order of their pairs, and may have more. Those come after its last match, so the
 page must not go beyond the earliest last match of such a node.
 """
@@ -11,7 +11,7 @@ from itertools import groupby
 from operator import eq, gt, itemgetter, lt
 from typing import NamedTuple, TypeAlias
 
-from ...proto.ringhold.v1.kv_pb2 import StoredMatches
+from ...api.proto.ringhold.v1.kv_pb2 import StoredMatches
 
 Match: TypeAlias = tuple[bytes, bytes]
 """(pair, stored row without its envelope; empty if no records were requested)."""

@@ -3,7 +3,7 @@
 Protobuf ignores unknown fields, so the nodes of such a cluster could drop a condition or a filter without an error.
 """
 
-from ...errors import Reason, RingholdError, error_for
+from ...api.errors import Reason, RingholdError, error_for
 
 CLUSTER_LEVEL_MIN = 8
 """`FEATURE_LEVEL_MIN` of ring/topology.py, which a client starts faster without. A test compares the two."""

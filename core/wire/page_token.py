@@ -2,8 +2,8 @@
 
     format (1 byte) | checksum of the query (8 bytes) | position | xxh3_64 of all before (8 bytes, big-endian)
 
-The position is the last pair of the page (node/storage/keyspace.py). That of a count is the next group (4 bytes), and
-the last pair that was counted there, if there is one. All others are structs (positions.py).
+The position is the last pair of the page (node/state/storage/keyspace.py). That of a count is the next group (4 bytes),
+and the last pair that was counted there, if there is one. All others are structs (positions.py).
 
 The checksums detect damage and mistakes, not forgery. That is sufficient: a forged token can only change where a page
 starts within the bounds of the query.
@@ -14,7 +14,7 @@ from itertools import chain
 
 from xxhash import xxh3_64_digest
 
-from ...errors import InvalidRequest, Reason
+from ...api.errors import InvalidRequest, Reason
 from .merge import VALUE_END, Page
 
 FORMAT = 1

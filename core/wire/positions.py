@@ -8,8 +8,8 @@ from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
 
-from ...proto.ringhold.v1.kv_pb2 import PageShare
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ...api.proto.ringhold.v1.kv_pb2 import PageShare
+from ...api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from . import page_token
 from .merge import Page
 

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Sequence
 from google.protobuf.message import DecodeError
 from xxhash import xxh32_digest, xxh32_intdigest
 
-from ....ring.hashing import hashed_part
-from ...errors import InvalidRequest, Reason
-from ...limits import KIB, MIB
-from ...proto.ringhold.v1.kv_pb2 import Comparison, ReadRanges
-from ...proto.ringhold.v1.queries_pb2 import Criteria
+from ...api.errors import InvalidRequest, Reason
+from ...api.limits import KIB, MIB
+from ...api.proto.ringhold.v1.kv_pb2 import Comparison, ReadRanges
+from ...api.proto.ringhold.v1.queries_pb2 import Criteria
+from ...ring.hashing import hashed_part
 from .hash_tags import has_hash_tag, tag_of
 
 EXAMINED_MAX = 5_000

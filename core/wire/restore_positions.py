@@ -10,7 +10,7 @@ from typing import Annotated, Literal, Self, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ..errors import format_key
+from ...api.errors import format_key
 
 POSITION_PREFIX = b"ringhold-restore/"
 POSITION_KEY = re.compile(POSITION_PREFIX + rb"[0-9a-f]{16}")

@@ -12,8 +12,8 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 from grpc_status import rpc_status
 
-from ...errors import DOMAIN, KeyNotFound, Reason, RingholdError, code_of, error_for
-from ...proto.ringhold.v1.kv_pb2 import OperationError
+from ...api.errors import DOMAIN, KeyNotFound, Reason, RingholdError, code_of, error_for
+from ...api.proto.ringhold.v1.kv_pb2 import OperationError
 
 CONNECT_FAILURE_PREFIXES = (
     "failed to connect",

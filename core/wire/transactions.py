@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Mapping
 from typing import Literal, TypeAlias
 
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import kv_pb2
+from ...api.errors import InvalidRequest, Reason
+from ...api.proto.ringhold.v1 import kv_pb2
 
 TRANSACTION_READS_MAX = 1_000
 TRANSACTION_WRITES_MAX = 250

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_digest
 
-from ...errors import InvalidRequest, Reason
+from ...api.errors import InvalidRequest, Reason
 
 CHECKSUM_BYTES = 8
 _POSITION = Struct(">IQ")

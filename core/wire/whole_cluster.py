@@ -5,10 +5,10 @@ An empty prefix is more often a variable that was not set than a wish to empty t
 
 from typing import TYPE_CHECKING
 
-from ...errors import InvalidRequest, Reason
+from ...api.errors import InvalidRequest, Reason
 
 if TYPE_CHECKING:
-    from ...proto.ringhold.v1 import kv_pb2, queries_pb2
+    from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 
 
 def selects_all_keys(request: "kv_pb2.DeleteRangeRequest") -> bool:

@@ -1,6 +1,6 @@
 """A checkpointer and a store for LangGraph. See docs/guide/langgraph.md."""
 
-from ...api._internal.host.installation import imports_of_extra
+from ...core.host.installation import imports_of_extra
 
 with imports_of_extra("langgraph"):
     from .saver import RingholdSaver

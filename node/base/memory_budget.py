@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import ceil
 from pathlib import Path, PurePosixPath
 
-from ..api.limits import MIB
+from ...api.limits import MIB
 
 BUDGET_BYTES_MIN = 256 * MIB
 

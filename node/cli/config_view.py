@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from ...api.cli.output import OutputView, borderless_table, styled, tab_separated
+from ...api.views.output import OutputView, borderless_table, styled, tab_separated
 from ..config import NodeConfig
 from .described_settings import described_settings
 

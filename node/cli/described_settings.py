@@ -12,7 +12,7 @@ from typing import Any, TypeAlias
 
 from pydantic.json_schema import GenerateJsonSchema
 
-from ...api._internal.durations import DURATION, duration_of
+from ...core.text.durations import DURATION, duration_of
 from ..config import Help, NodeConfig
 
 Schema: TypeAlias = dict[str, Any]

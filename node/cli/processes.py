@@ -8,12 +8,12 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from contextlib import closing
 from typing import Any, Self, TypeAlias
 
-from ...api._internal.host.durability import make_directory
-from ...api._internal.wire.addresses import parse_address
-from ...api.cli.errors import CommandFailed
-from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
+from ...api.views.errors import CommandFailed
+from ...core.host.durability import make_directory
+from ...core.text.addresses import parse_address
+from ..base.runtime.signals import exit_text, stop_signals
 from ..local.children import PROBE_TIMEOUT_S, STOP_TIMEOUT_S, LocalNode, serve_command
-from ..runtime.signals import exit_text, stop_signals
+from ..state.datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
 
 POLL_INTERVAL_S = 0.05
 REPORT_INTERVAL_S = 15.0

@@ -16,26 +16,26 @@ from rich.table import Table
 from ...api.bulk.exporting import encoding_of, write_stream
 from ...api.bulk.formats import Format
 from ...api.bulk.record_fields import ExportPage
-from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
-from ...api.cli.output import console, stacked, styled
+from ...api.views.errors import CommandFailed, UsageError
+from ...api.views.output import console, stacked, styled
 from ...ring.changes import eligible_machines
 from ...ring.plans import sole_member_advice
 from ...ring.topology import group_of_partition
-from ..datadir.ownership import check_user, preserving_access
-from ..datadir.process_directories import member_directories
-from ..quorum_recovery.application import apply_plan, is_plan_pending
-from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
-from ..quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
-from ..quorum_recovery.kept_engines import unused_engine_warning
-from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
-from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
-from ..quorum_recovery.reports import NodeReport
-from ..quorum_recovery.salvage import is_whole, salvaged_records
-from ..quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
-from ..storage.directory_lock import FolderError
-from ..storage.engine import EngineFailed
-from ..storage.keyspace import Kind, kind_range
+from ..control.quorum_recovery.application import apply_plan, is_plan_pending
+from ..control.quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
+from ..control.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
+from ..control.quorum_recovery.kept_engines import unused_engine_warning
+from ..control.quorum_recovery.planning import RecoveryRefused, plan_recovery
+from ..control.quorum_recovery.plans import GroupVerdict, RecoveryPlan
+from ..control.quorum_recovery.reports import NodeReport
+from ..control.quorum_recovery.salvage import is_whole, salvaged_records
+from ..control.quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
+from ..state.datadir.ownership import check_user, preserving_access
+from ..state.datadir.process_directories import member_directories
+from ..state.storage.directory_lock import FolderError
+from ..state.storage.engine import EngineFailed
+from ..state.storage.keyspace import Kind, kind_range
 
 STYLES = {
     GroupVerdict.INTACT: "green",

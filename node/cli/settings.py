@@ -10,9 +10,9 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ...api._internal.durations import duration_of
-from ...api._internal.host.files import read_utf8
-from ...api.cli.errors import CommandFailed, UsageError
+from ...api.views.errors import CommandFailed, UsageError
+from ...core.host.files import read_utf8
+from ...core.text.durations import duration_of
 from ..config import ConfigError, NodeConfig
 from .described_settings import PREFIX, Given, described_settings, time_unit_of
 

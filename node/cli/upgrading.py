@@ -12,8 +12,9 @@ import typer
 from rich.console import RenderableType
 from rich.progress import TimeRemainingColumn
 
-from ...api.cli.errors import CommandFailed, UsageError
-from ...api.cli.output import (
+from ...api.cli.progress import progress_bar
+from ...api.views.errors import CommandFailed, UsageError
+from ...api.views.output import (
     OutputFormat,
     OutputView,
     borderless_table,
@@ -25,9 +26,8 @@ from ...api.cli.output import (
     styled,
     tab_separated,
 )
-from ...api.cli.progress import progress_bar
-from ..datadir.process_directories import further_members, process_directory
-from ..runtime.descriptors import limit_descriptors
+from ..base.runtime.descriptors import limit_descriptors
+from ..state.datadir.process_directories import further_members, process_directory
 from ..upgrade.directories import (
     UpgradeDirectory,
     exchange_files,

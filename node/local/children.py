@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 
-from ...api._internal.host.durability import FILE_MODE
-from ...api._internal.host.interpreter import node_environment, python_executable
-from ...api._internal.host.system import IS_POSIX, now_s
-from ..runtime.readiness import RULES_ARE_OUTDATED
-from ..runtime.signals import exit_text
+from ...core.host.durability import FILE_MODE
+from ...core.host.interpreter import node_environment, python_executable
+from ...core.host.system import IS_POSIX, now_s
+from ..base.runtime.readiness import RULES_ARE_OUTDATED
+from ..base.runtime.signals import exit_text
 
 HOST = "127.0.0.1"
 READY_TIMEOUT_S = 60.0

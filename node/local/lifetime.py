@@ -17,9 +17,9 @@ from contextlib import closing
 from pathlib import Path
 from typing import NoReturn
 
-from ...api._internal.host.system import now_s, unblock_signal
-from ...api._internal.local.locks import CLIENTS_FILE, NODE_FILE, STOP_TIMEOUT_S, TOKEN_FILE, Gate, LockFile
-from ..runtime.signals import stop_signals
+from ...core.host.system import now_s, unblock_signal
+from ...core.local.locks import CLIENTS_FILE, NODE_FILE, STOP_TIMEOUT_S, TOKEN_FILE, Gate, LockFile
+from ..base.runtime.signals import stop_signals
 
 CHECK_INTERVAL_S = 0.05
 """A longer interval delays the last client's `close`, and a shorter one costs an idle node more CPU time."""

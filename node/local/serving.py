@@ -7,25 +7,25 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from ...api._internal.host.durability import write_durably
-from ...api._internal.host.installation import version_conflict
-from ...api._internal.local.locks import TOKEN_FILE, boot_id, network_namespace
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
+from ...core.host.durability import write_durably
+from ...core.host.installation import version_conflict
+from ...core.local.locks import TOKEN_FILE, boot_id, network_namespace
 from ...ring.topology import FEATURE_LEVEL
+from ..base.runtime.clock import BootClock
+from ..base.runtime.event_loop import NodeEventLoop
+from ..base.runtime.garbage_collector import collect_rarely
+from ..base.shutdown.shutdown import StopSignals
 from ..config import NodeConfig
-from ..datadir.cluster_secret import SECRET_FILE, create_cluster_secret, restrict_access
-from ..datadir.directory import read_identity
-from ..datadir.disk_space import DirectoryDevice
-from ..datadir.process_directories import further_members
 from ..logs import configure_logs, get_logger
 from ..node import RunningNode
 from ..process.lifetime import Embedding, run_node
 from ..process.startup import STARTUP_ERRORS, StartupError
-from ..runtime.clock import BootClock
-from ..runtime.event_loop import NodeEventLoop
-from ..runtime.garbage_collector import collect_rarely
-from ..shutdown.shutdown import StopSignals
+from ..state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret, restrict_access
+from ..state.datadir.directory import read_identity
+from ..state.datadir.disk_space import DirectoryDevice
+from ..state.datadir.process_directories import further_members
 from .children import HOST, reserved_port
 from .lifetime import Lifetime
 

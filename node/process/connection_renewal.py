@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from ...gossip.core.member import Member
 from ...ring.topology import NodeState, Topology
+from ..base.runtime.clock import Clock
 from ..node import RunningNode
-from ..runtime.clock import Clock
 from ..server.http2.server import Http2Server
 
 CHECK_INTERVAL_S = 5.0

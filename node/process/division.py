@@ -5,15 +5,15 @@ import secrets
 from collections.abc import Container
 from pathlib import Path
 
-from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...api.limits import MIB
+from ...core.text.addresses import is_loopback, parse_address
 from ...ring.node import NAME_CHARACTERS_MAX, first_process_name, process_name
+from ..base.memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
 from ..config import PORT_STEP, PROCESSES_MAX, NodeConfig
-from ..datadir.cluster_secret import SECRET_FILE
-from ..datadir.directory import read_identity
-from ..datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
-from ..datadir.process_directories import further_members, process_directory
-from ..memory_budget import BUDGET_BYTES_MIN, cgroup_quotas
+from ..state.datadir.cluster_secret import SECRET_FILE
+from ..state.datadir.directory import read_identity
+from ..state.datadir.disk_space import RESERVE_BYTES_DEFAULT_MAX, RESERVE_SHARE_OF_DEVICE
+from ..state.datadir.process_directories import further_members, process_directory
 
 PORT_MAX = 65_535
 

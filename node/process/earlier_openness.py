@@ -5,11 +5,11 @@ doing so would be ready, and a rollout would go on until no node served the appl
 """
 
 from ..config import NodeConfig
-from ..own_records.starts import load_starts
-from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
-from ..storage.checksums import add_checksum, verify_checksum
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import node_key
+from ..state.own_records.starts import load_starts
+from ..state.own_records.topology_store import TOPOLOGY_KEY, stored_topology
+from ..state.storage.checksums import add_checksum, verify_checksum
+from ..state.storage.engine import Engine, WriteBatch
+from ..state.storage.keyspace import node_key
 from .startup import OpenedDirectory, StartupError
 
 TRUST_GENERATION_KEY = node_key("trust")

@@ -7,36 +7,36 @@ import socket
 from collections.abc import Callable
 from dataclasses import replace
 
-from ...api._internal.wire.addresses import is_loopback, parse_address
+from ...core.text.addresses import is_loopback, parse_address
 from ...gossip.config import lan, local
 from ...gossip.core.wire import WireError, decode
 from ...gossip.http import HttpGossipTransport
 from ...gossip.ports import GossipRequestFailed
 from ...ring.node import NodeDescriptor, first_process_name
-from ..admin.node_description import ConnectionSecurity
+from ..base.runtime.clock import BootClock
+from ..base.runtime.events import EventLog
+from ..base.runtime.log_limit import LogRateLimit
+from ..base.runtime.supervisor import ErrorHandler, Supervisor
+from ..cluster.membership.formation import FORMATION_ROUTE, FormationState
+from ..cluster.peers.authentication import Authenticator
+from ..cluster.peers.dial_log import DialLog
+from ..cluster.peers.incarnations import Incarnations
+from ..cluster.peers.learned_addresses import GossipByLearnedAddresses, LearnedAddresses
+from ..cluster.peers.network_transport import NetworkTransport
+from ..cluster.peers.raft_websocket import frame_bytes_max_for
+from ..cluster.peers.transport import Transport
 from ..config import NodeConfig
 from ..context import NodeSettings
-from ..datadir.directory import Identity
-from ..datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
-from ..datadir.leftovers import DirectoryLeftovers
+from ..control.admin.node_description import ConnectionSecurity
+from ..control.rebalance.topology_changes import run_in_thread
 from ..logs import event_log, get_logger
-from ..membership.formation import FORMATION_ROUTE, FormationState
 from ..node import NodeParts, RunningNode
-from ..own_records.topology_store import TopologyStore
-from ..peers.authentication import Authenticator
-from ..peers.dial_log import DialLog
-from ..peers.incarnations import Incarnations
-from ..peers.learned_addresses import GossipByLearnedAddresses, LearnedAddresses
-from ..peers.network_transport import NetworkTransport
-from ..peers.raft_websocket import frame_bytes_max_for
-from ..peers.transport import Transport
-from ..rebalance.topology_changes import run_in_thread
-from ..runtime.clock import BootClock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
-from ..runtime.supervisor import ErrorHandler, Supervisor
 from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
+from ..state.datadir.directory import Identity
+from ..state.datadir.disk_space import DirectoryDevice, LocalDirectoryDevice
+from ..state.datadir.leftovers import DirectoryLeftovers
+from ..state.own_records.topology_store import TopologyStore
 from .division import fitting_processes
 from .pod import later_pods, only_joins
 from .startup import OpenedDirectory

@@ -3,16 +3,16 @@
 from hashlib import sha256
 from pathlib import Path
 
-from ...api._internal.host.files import read_utf8
-from ...api._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
-from ...api._internal.wire.access import message_of
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ...core.host.files import read_utf8
+from ...core.wire.access import message_of
+from ...core.wire.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
 from ...ring.access import AccessOperation, Grant, Right, Role, Token, User
+from ..base.runtime.clock import Clock
+from ..base.runtime.events import EventLog
 from ..node import RunningNode
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
 from .startup import StartupError
 
 FILE_BYTES_MAX = 1_024

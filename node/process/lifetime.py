@@ -7,30 +7,30 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...api._internal.wire.addresses import parse_address
+from ...core.text.addresses import parse_address
 from ...gossip.authentication import RequestSender
 from ...gossip.http import ClusterGuard, HttpGossipTransport
+from ..base.runtime.clock import BootClock
+from ..base.runtime.descriptors import DescriptorGuard
+from ..base.runtime.garbage_collector import freeze_existing_objects
+from ..base.runtime.reclaiming import keep_freed_memory, reclaim_memory
+from ..base.shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
+from ..cluster.membership.identity_conflict import GenerationTooLow
+from ..cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 from ..config import NodeConfig
-from ..datadir.cluster_secret import (
-    follow_secret_file,
-)
-from ..datadir.directory import DataDirectory
-from ..datadir.disk_space import DirectoryDevice
-from ..datadir.maintenance import maintain_engine
-from ..datadir.verification import write_damage_note
 from ..logs import event_log, get_logger
-from ..membership.identity_conflict import GenerationTooLow
 from ..node import RunningNode
-from ..peers.unauthenticated_callers import UnauthenticatedCallers
-from ..runtime.clock import BootClock
-from ..runtime.descriptors import DescriptorGuard
-from ..runtime.garbage_collector import freeze_existing_objects
-from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.grpc.standard_services import add_standard_services
 from ..server.http import ClusterChecks
 from ..server.listeners import bind
-from ..shutdown.shutdown import SelfRemoved, ShutdownEvent, StopSignals
-from ..storage.checksums import Damaged
+from ..state.datadir.cluster_secret import (
+    follow_secret_file,
+)
+from ..state.datadir.directory import DataDirectory
+from ..state.datadir.disk_space import DirectoryDevice
+from ..state.datadir.maintenance import maintain_engine
+from ..state.datadir.verification import write_damage_note
+from ..state.storage.checksums import Damaged
 from .connection_renewal import renew_connections
 from .earlier_openness import check_no_client_is_cut_off
 from .environment import learned_addresses, make_node

@@ -1,16 +1,16 @@
 """The first start on a directory whose format is below the minimum feature level. See membership/old_levels.py."""
 
-from ...api._internal.keys import prefix_end
+from ...core.language.keys import prefix_end
 from ...gossip.authentication import RequestSender
 from ...gossip.http import ClusterGuard, HttpGossipTransport
 from ...ring.topology import FEATURE_LEVEL_MIN
+from ..base.tls.node_tls import NodeTls
+from ..cluster.membership.old_levels import REQUEST_TIMEOUT_S, old_cluster_text, running_earlier_releases
 from ..config import NodeConfig
-from ..datadir.directory import DataDirectory, Identity, format_of_level
-from ..membership.old_levels import REQUEST_TIMEOUT_S, old_cluster_text, running_earlier_releases
-from ..own_records.known_members import MEMBER_PREFIX, decode_members
-from ..storage.checksums import Damaged
-from ..storage.old_engines import open_old_engine
-from ..tls.node_tls import NodeTls
+from ..state.datadir.directory import DataDirectory, Identity, format_of_level
+from ..state.own_records.known_members import MEMBER_PREFIX, decode_members
+from ..state.storage.checksums import Damaged
+from ..state.storage.old_engines import open_old_engine
 from .startup import OpenedDirectory, StartupError, open_cluster_secrets
 
 

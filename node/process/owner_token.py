@@ -4,8 +4,8 @@ from hashlib import sha256
 from pathlib import Path
 
 from ...ring.topology import NodeState
-from ..datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
-from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
+from ..state.datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
+from ..state.own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from .startup import OpenedDirectory, StartupError
 
 

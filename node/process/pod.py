@@ -6,17 +6,17 @@ from functools import partial
 
 from ...ring.node import first_process_name
 from ...ring.topology import NodeRecord, NodeState, Topology
+from ..base.runtime.clock import BootClock, Clock
+from ..base.runtime.events import EventLog
+from ..base.shutdown.kubernetes import ServiceAccount, StatefulSetApi
+from ..base.shutdown.policy import StatefulSet, StopActionUnknown, parse_pod_name
+from ..cluster.membership.bootstrap import Bootstrap
 from ..config import NodeConfig, check_name
-from ..datadir.directory import DataDirectory
-from ..datadir.directory_reuse import LEFT_PREFIX, delete_matching
 from ..logs import event_log, get_logger
-from ..membership.bootstrap import Bootstrap
 from ..node import RunningNode
-from ..own_records.topology_store import TOPOLOGY_KEY, stored_topology
-from ..runtime.clock import BootClock, Clock
-from ..runtime.events import EventLog
-from ..shutdown.kubernetes import ServiceAccount, StatefulSetApi
-from ..shutdown.policy import StatefulSet, StopActionUnknown, parse_pod_name
+from ..state.datadir.directory import DataDirectory
+from ..state.datadir.directory_reuse import LEFT_PREFIX, delete_matching
+from ..state.own_records.topology_store import TOPOLOGY_KEY, stored_topology
 from .startup import OpenedDirectory
 
 LATER_PODS = 10

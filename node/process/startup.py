@@ -12,37 +12,37 @@ from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.ports import GossipTransport
 from ...ring.node import first_process_name
 from ...ring.topology import FEATURE_LEVEL
+from ..base.runtime.descriptors import limit_descriptors
+from ..base.runtime.reclaiming import limit_arenas
+from ..base.tls.credentials import TlsFiles
+from ..base.tls.errors import CertificateError
+from ..base.tls.node_tls import NodeTls
+from ..cluster.membership.running_original import OriginalSearch, copy_text
+from ..cluster.membership.standalone import member_refusal, nodes_elsewhere
 from ..config import NodeConfig
-from ..datadir.cluster_secret import (
+from ..logs import get_logger
+from ..server.listeners import AddressUnavailable
+from ..state.datadir.cluster_secret import (
     SECRET_FILE,
     ClusterSecretError,
     create_cluster_secret,
     read_cluster_secrets,
     restrict_access,
 )
-from ..datadir.directory import DataDirectory, Identity, clone_advice, rename_text
-from ..datadir.directory_reuse import reuse_directory
-from ..datadir.ownership import identity_status, is_foreign
-from ..datadir.verification import EngineOpener, write_damage_note
-from ..logs import get_logger
-from ..membership.running_original import OriginalSearch, copy_text
-from ..membership.standalone import member_refusal, nodes_elsewhere
-from ..own_records.known_members import load_known_members
-from ..own_records.rebuilt_engine import load_rebuilt_engine
-from ..own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
-from ..runtime.descriptors import limit_descriptors
-from ..runtime.reclaiming import limit_arenas
-from ..server.listeners import AddressUnavailable
-from ..storage.cache import CachedEngine
-from ..storage.directory_lock import FolderError
-from ..storage.engine import Engine, EngineFailed
-from ..storage.opening import EngineUnavailable, check_durable, check_installed, open_engine
-from ..storage.permissions import account_name, user_text
-from ..storage.replica_records import hosted_groups
-from ..storage.sequenced import SequencedEngine
-from ..tls.credentials import TlsFiles
-from ..tls.errors import CertificateError
-from ..tls.node_tls import NodeTls
+from ..state.datadir.directory import DataDirectory, Identity, clone_advice, rename_text
+from ..state.datadir.directory_reuse import reuse_directory
+from ..state.datadir.ownership import identity_status, is_foreign
+from ..state.datadir.verification import EngineOpener, write_damage_note
+from ..state.own_records.known_members import load_known_members
+from ..state.own_records.rebuilt_engine import load_rebuilt_engine
+from ..state.own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
+from ..state.storage.cache import CachedEngine
+from ..state.storage.directory_lock import FolderError
+from ..state.storage.engine import Engine, EngineFailed
+from ..state.storage.opening import EngineUnavailable, check_durable, check_installed, open_engine
+from ..state.storage.permissions import account_name, user_text
+from ..state.storage.replica_records import hosted_groups
+from ..state.storage.sequenced import SequencedEngine
 from . import pure_protobuf
 
 STARTUP_ERRORS = (

@@ -6,16 +6,11 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
 
-from ..config import NodeConfig
-from ..datadir.directory import DataDirectory
-from ..logs import event_log, get_logger
-from ..node import RunningNode
-from ..runtime.clock import BootClock, Clock
-from ..runtime.signals import stop_signals
-from ..server.http2.server import wait_until
-from ..shutdown.kubernetes import KubernetesPolicy
-from ..shutdown.policy import StopAction
-from ..shutdown.shutdown import (
+from ..base.runtime.clock import BootClock, Clock
+from ..base.runtime.signals import stop_signals
+from ..base.shutdown.kubernetes import KubernetesPolicy
+from ..base.shutdown.policy import StopAction
+from ..base.shutdown.shutdown import (
     FixedPolicy,
     SelfRemoved,
     Shutdown,
@@ -24,6 +19,11 @@ from ..shutdown.shutdown import (
     StopPolicy,
     StopSignals,
 )
+from ..config import NodeConfig
+from ..logs import event_log, get_logger
+from ..node import RunningNode
+from ..server.http2.server import wait_until
+from ..state.datadir.directory import DataDirectory
 from .pod import stateful_set_api
 from .servers import RunningServers
 

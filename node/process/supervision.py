@@ -14,18 +14,18 @@ from dataclasses import dataclass
 
 import msgspec
 
-from ...api._internal.backoff import longest_pause_s
+from ...core.wire.backoff import longest_pause_s
 from ...ring.node import process_name
+from ..base.memory_budget import OVER_LIMIT_ADVICE, over_limit_text
+from ..base.runtime.signals import exit_text
+from ..base.shutdown.shutdown import StopSignals
 from ..config import NodeConfig
-from ..datadir.directory import DataDirectory, Identity, read_identity
-from ..datadir.disk_space import DirectoryDevice
-from ..datadir.process_directories import further_members, process_directory
 from ..logs import get_logger
-from ..memory_budget import OVER_LIMIT_ADVICE, over_limit_text
-from ..runtime.signals import exit_text
 from ..server.listeners import bind
-from ..shutdown.shutdown import StopSignals
-from ..storage.directory_lock import FolderError
+from ..state.datadir.directory import DataDirectory, Identity, read_identity
+from ..state.datadir.disk_space import DirectoryDevice
+from ..state.datadir.process_directories import further_members, process_directory
+from ..state.storage.directory_lock import FolderError
 from .division import DivisionRefused, count_processes, fitting_processes, how_to_shrink, machine_name, shifted
 from .first_users import read_first_users
 from .lifetime import run_node

@@ -15,10 +15,10 @@ from typing import BinaryIO, NoReturn
 
 import msgspec
 
+from ..base.runtime.clock import Clock
 from ..config import NodeConfig
 from ..logs import get_logger
 from ..node import RunningNode
-from ..runtime.clock import Clock
 from .division import process_config
 
 STDIN = 0

@@ -17,32 +17,24 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...api.errors import RingholdError
 from ...api.limits import Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, ReadReply, Reply, Request
+from ...core.wire.transactions import TRANSACTION_OPERATIONS_MAX
 from ...ring.topology import SYSTEM_GROUP
-from ..peers.exchange import RequestLost, Respond
-from ..peers.packed_calls import PackedAnswer, PackedRow
-from ..query.large_queries import ReadStopped
-from ..query.leader.local_query import LocalQueries
-from ..query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting, encode_stopped
-from ..reading.assumed_indexes import CatalogDiffers
-from ..replication.groups import Groups, ReadMustWait
-from ..replication.pending import Applied, NotLeader, ReadAnswer
-from ..replication.proposals import Proposals
-from ..router.commit_timer import CommitTimer, time_out
-from ..router.failures import NOT_APPENDED, PEER_ERRORS, to_failure
-from ..router.peer_service import in_task
-from ..router.request_timing import MICROS_PER_S, micros, slowest_stages
-from ..router.router import call_when_done, prefetch_records, read_waiting
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
-from ..runtime.slices import COMMANDS_S_MAX, IterationSlice
-from ..statemachine.contract import UnknownCommand
-from ..statemachine.cost import CHECKING_WORK_MAX, checking_work
-from ..statemachine.encoding import NO_INDEXES, decode_indexes, value_of
-from ..statemachine.operations import (
+from ..base.runtime.clock import Clock
+from ..base.runtime.event_loop import next_slice
+from ..base.runtime.slices import COMMANDS_S_MAX, IterationSlice
+from ..cluster.peers.exchange import RequestLost, Respond
+from ..cluster.peers.packed_calls import PackedAnswer, PackedRow
+from ..cluster.replication.groups import Groups, ReadMustWait
+from ..cluster.replication.pending import Applied, NotLeader, ReadAnswer
+from ..cluster.replication.proposals import Proposals
+from ..state.reading.assumed_indexes import CatalogDiffers
+from ..state.statemachine.contract import UnknownCommand
+from ..state.statemachine.cost import CHECKING_WORK_MAX, checking_work
+from ..state.statemachine.encoding import NO_INDEXES, decode_indexes, value_of
+from ..state.statemachine.operations import (
     COMPARE_FIELD,
     CONDITIONAL,
     DELETE_FILTERED,
@@ -56,8 +48,16 @@ from ..statemachine.operations import (
     record_content,
     split_operation,
 )
-from ..statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
-from ..watch.local_history import LocalHistory
+from ..state.statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
+from .query.large_queries import ReadStopped
+from .query.leader.local_query import LocalQueries
+from .query.wire import decode_query, encode_answer, encode_catalog, encode_still_sorting, encode_stopped
+from .router.commit_timer import CommitTimer, time_out
+from .router.failures import NOT_APPENDED, PEER_ERRORS, to_failure
+from .router.peer_service import in_task
+from .router.request_timing import MICROS_PER_S, micros, slowest_stages
+from .router.router import call_when_done, prefetch_records, read_waiting
+from .watch.local_history import LocalHistory
 
 NOT_APPLIED = Applied(b"", 0, 0)
 """Takes the position of the outcome of a failed command in a reply."""

@@ -25,7 +25,6 @@ from typing import Any, Protocol, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
 
-from ...api._internal.wire.status import as_repeatable
 from ...api.errors import (
     CLUSTER_ID_KEY,
     InDoubt,
@@ -39,11 +38,12 @@ from ...api.errors import (
 )
 from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...core.wire.status import as_repeatable
 from ...ring.access import Permissions
-from ..runtime.clock import Clock
-from ..runtime.event_loop import idle_s
-from ..runtime.events import EventLog
-from ..runtime.supervisor import Supervisor
+from ..base.runtime.clock import Clock
+from ..base.runtime.event_loop import idle_s
+from ..base.runtime.events import EventLog
+from ..base.runtime.supervisor import Supervisor
 from .access.access_control import AccessControl, Handler
 from .access.caller import Caller
 from .access.reserved_names import ReservedNames

@@ -4,14 +4,14 @@ Each method translates its request to that of ringhold.v1.KV, and calls the gate
 so that of a write comes from a header (request_ids.py).
 """
 
-from ...api._internal.wire.merge import VALUE_END
-from ...api._internal.wire.stored_rows import STORED_FORMAT
 from ...api.errors import Reason, error_for
 from ...api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...core.wire.merge import VALUE_END
+from ...core.wire.stored_rows import STORED_FORMAT
 from ...ring.access import Permissions
-from ..gateway.gateway import Gateway
-from ..query.large_queries import LargeLaneEntry
+from ..requests.gateway.gateway import Gateway
+from ..requests.query.large_queries import LargeLaneEntry
 
 PAGE_ITEMS = 1_000
 ANSWER_BYTES_MAX = 3 * 1024 * 1024

@@ -5,10 +5,10 @@ Each wrapper gets the normal handler and its arguments. See docs/reference/grpc.
 
 from typing import Any
 
-from ...api._internal.documents.patch_names import may_have_misread_names, misread_names
 from ...api.errors import CLIENT_RELEASE_KEY, Reason, error_for
 from ...api.proto.ringhold.v1 import kv_pb2
-from ..runtime.slices import with_pauses
+from ...core.language.documents.patch_names import may_have_misread_names, misread_names
+from ..base.runtime.slices import with_pauses
 from .access.access_control import Handler
 
 

@@ -15,17 +15,17 @@ from ...gossip.authentication import RequestReceiver
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...gossip.core.wire import ROUTES
 from ...gossip.http import PATH_PREFIX, ClusterGuard, routes
-from ..membership.feature_levels import PIN_ROUTE
-from ..membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE
-from ..membership.gossip_refusal_log import GossipRefusalLog
+from ..base.runtime.clock import LoopClock
+from ..base.tls.credentials import uris_in
+from ..base.tls.node_tls import NodeTls
+from ..base.tls.subject import Subject
+from ..cluster.membership.feature_levels import PIN_ROUTE
+from ..cluster.membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE
+from ..cluster.membership.gossip_refusal_log import GossipRefusalLog
+from ..cluster.peers.learned_addresses import LearnedAddresses
+from ..cluster.peers.raft_websocket import RAFT_PATH
+from ..cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 from ..node import RunningNode
-from ..peers.learned_addresses import LearnedAddresses
-from ..peers.raft_websocket import RAFT_PATH
-from ..peers.unauthenticated_callers import UnauthenticatedCallers
-from ..runtime.clock import LoopClock
-from ..tls.credentials import uris_in
-from ..tls.node_tls import NodeTls
-from ..tls.subject import Subject
 from .access.access_control import AccessControl
 from .methods import METRICS
 from .metrics.metric_families import CONTENT_TYPE

@@ -18,12 +18,12 @@ from weakref import WeakSet
 from aiohttp import web
 from aiohttp.http_exceptions import BadHttpMessage, BadHttpMethod, InvalidURLError, LineTooLong
 
-from ...api._internal.wire.frames import PREAMBLE
 from ...api.errors import Reason, error_for
 from ...api.limits import KIB
+from ...core.wire.frames import PREAMBLE
 from ...gossip.http import SERVER_KEEPALIVE_S
-from ..memory_budget import MemoryBudget
-from ..peers.raft_websocket import RAFT_PATH
+from ..base.memory_budget import MemoryBudget
+from ..cluster.peers.raft_websocket import RAFT_PATH
 from .access.unix_users import PeerSocket
 from .admission.unchecked_bytes import UncheckedBytes
 from .direct.server import DirectServer

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 from typing import Any
 
-from ...api._internal.wire.addresses import is_wildcard, parse_address
+from ...core.text.addresses import is_wildcard, parse_address
 
 NOT_LOCAL_ERRNOS = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """Errors for addresses that this machine does not have: `localhost` may resolve to ::1 on a machine without IPv6."""

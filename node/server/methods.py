@@ -10,8 +10,6 @@ from typing import Any, Final, Literal
 
 from google.protobuf.message import Message
 
-from ...api._internal.wire.access import grant_messages
-from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as engine_pb2
@@ -25,26 +23,28 @@ from ...api.proto.ringhold.v1 import (
     turns_pb2,
     usage_pb2,
 )
+from ...core.wire.access import grant_messages
+from ...core.wire.filtered import with_plain_match, with_plain_query
 from ...gossip.cluster_secrets import ClusterSecrets
 from ...ring.access import Grant, Permissions, Right
-from ..admin.access_commands import AccessCommands
-from ..admin.activity import ActivityCollector
-from ..admin.explanation import KeyExplainer
-from ..admin.quota_commands import QuotaCommands
-from ..admin.scrub_reports import ScrubReports
-from ..admin.status import ClusterStatusCollector
-from ..backups.restoring import check_restored_batch
-from ..backups.service import BackupService
-from ..gateway.batches import check_batch
-from ..gateway.gateway import Gateway
-from ..indexes.service import IndexService
-from ..purge.coordinator import PurgeCoordinator
-from ..query.execution.aggregates import check_aggregation_lists
-from ..query.execution.query_pages import check_order_length, check_query_lists
-from ..query.planning.selection_ranges import check_lengths
-from ..rebalance.admin_commands import AdminCommands
-from ..transactions.requests import check_transaction_size
-from ..transactions.turns import check_key_count
+from ..control.admin.access_commands import AccessCommands
+from ..control.admin.activity import ActivityCollector
+from ..control.admin.explanation import KeyExplainer
+from ..control.admin.quota_commands import QuotaCommands
+from ..control.admin.scrub_reports import ScrubReports
+from ..control.admin.status import ClusterStatusCollector
+from ..control.backups.restoring import check_restored_batch
+from ..control.backups.service import BackupService
+from ..control.indexes.service import IndexService
+from ..control.purge.coordinator import PurgeCoordinator
+from ..control.rebalance.admin_commands import AdminCommands
+from ..requests.gateway.batches import check_batch
+from ..requests.gateway.gateway import Gateway
+from ..requests.gateway.transaction_requests import check_transaction_size
+from ..requests.query.execution.aggregates import check_aggregation_lists
+from ..requests.query.execution.query_pages import check_order_length, check_query_lists
+from ..requests.query.planning.selection_ranges import check_lengths
+from ..requests.transactions.turns import check_key_count
 from . import earlier_clients, whole_cluster
 from .access import rights
 from .access.purge_tokens import with_signed_token

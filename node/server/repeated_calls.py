@@ -8,9 +8,9 @@ retry policies act on them. See docs/reference/grpc.md.
 
 from collections.abc import Iterable
 
-from ...api._internal.wire.status import from_operation_error, is_logged, to_operation_error
 from ...api.errors import InDoubt, RingholdError, number_in
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...core.wire.status import from_operation_error, is_logged, to_operation_error
 
 PREVIOUS_ATTEMPTS_KEY = "grpc-previous-rpc-attempts"
 """The header that gRPC adds to every attempt of a call but the first."""

@@ -7,13 +7,13 @@ A call that changes nothing ignores the header. See docs/reference/grpc.md.
 import re
 from typing import Any
 
-from ...api._internal.wire.commands import REQUEST_ID_KEY, REQUEST_ID_PATTERN, request_id_of
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ...core.wire.commands import REQUEST_ID_KEY, REQUEST_ID_PATTERN, request_id_of
+from ..base.runtime.clock import Clock
+from ..base.runtime.events import EventLog
+from ..base.runtime.log_limit import LogRateLimit
 from .access.caller import Caller
 from .methods import Method, may_have_written
 from .metrics.call_counters import CallCounters

@@ -9,9 +9,9 @@ from asyncio import sslproto
 from contextlib import suppress
 from typing import Any, Literal, cast
 
+from ..base.runtime.clock import BootClock
+from ..base.runtime.log_limit import LogRateLimit
 from ..logs import event_log, get_logger
-from ..runtime.clock import BootClock
-from ..runtime.log_limit import LogRateLimit
 
 NOT_TLS_REASONS = ("WRONG_VERSION_NUMBER", "HTTP_REQUEST", "RECORD_LAYER_FAILURE")
 """What OpenSSL reports for a client that begins with plain text."""

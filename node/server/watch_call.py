@@ -8,9 +8,9 @@ from typing import Any, TypeAlias
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason, RingholdError
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ...ring.access import Permissions, Right
-from ..runtime.reclaiming import drop_tracebacks
-from ..runtime.slices import ITEM_WORK, Slice
-from ..watch.streams import WatchStream
+from ..base.runtime.reclaiming import drop_tracebacks
+from ..base.runtime.slices import ITEM_WORK, Slice
+from ..requests.watch.streams import WatchStream
 from .access.rights import keep_allowed
 from .admission.unread_answers import UnreadAnswers
 

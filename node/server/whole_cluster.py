@@ -3,8 +3,8 @@
 REST and Ringhold's own clients check that themselves. Earlier releases of those don't know the field `whole_cluster`.
 """
 
-from ...api._internal.wire.whole_cluster import selects_all_keys, selects_all_records, whole_cluster_refusal
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ...core.wire.whole_cluster import selects_all_keys, selects_all_records, whole_cluster_refusal
 
 REMEDY = "send a DeleteRange with whole_cluster set to true"
 

@@ -24,10 +24,17 @@ from pathlib import Path
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from ...api._internal.host.durability import make_directory, sync_directory, write_durably
-from ..datadir.directory import IDENTITY_FILE, LOCK_FILE, UPGRADING_FORMAT, Identity, format_identity, parse_identity
-from ..datadir.ownership import preserving_access
-from ..storage.directory_lock import DirectoryLock, FolderError
+from ...core.host.durability import make_directory, sync_directory, write_durably
+from ..state.datadir.directory import (
+    IDENTITY_FILE,
+    LOCK_FILE,
+    UPGRADING_FORMAT,
+    Identity,
+    format_identity,
+    parse_identity,
+)
+from ..state.datadir.ownership import preserving_access
+from ..state.storage.directory_lock import DirectoryLock, FolderError
 
 OLD_FOLDER = "format-1"
 """Keeps the old files."""

@@ -18,9 +18,9 @@ from xxhash import xxh3_64_intdigest
 from ...ring.changes import TopologyChange
 from ...ring.hashing import HASH_BITS
 from ...ring.topology import NodeRecord, Topology
-from ..statemachine.encoding import IndexEntry, StoredRecord
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.synced_position import EnginePosition
+from ..state.statemachine.encoding import IndexEntry, StoredRecord
+from ..state.storage.checksums import Damaged, verify_checksum
+from ..state.storage.synced_position import EnginePosition
 
 _BYTES, _TEXT = FieldDescriptorProto.TYPE_BYTES, FieldDescriptorProto.TYPE_STRING
 _NUMBER, _FLAG = FieldDescriptorProto.TYPE_UINT64, FieldDescriptorProto.TYPE_BOOL

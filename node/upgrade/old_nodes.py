@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 
-from ...api._internal.keys import prefix_end
+from ...core.language.keys import prefix_end
 from ...ring.topology import SYSTEM_GROUP, Topology
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.keyspace import node_key, row_key
-from ..storage.old_engines import OldEngine, open_old_engine
-from ..storage.synced_position import NO_POSITION, EnginePosition, PositionLost, read_position_file
+from ..state.storage.checksums import Damaged, verify_checksum
+from ..state.storage.keyspace import node_key, row_key
+from ..state.storage.old_engines import OldEngine, open_old_engine
+from ..state.storage.synced_position import NO_POSITION, EnginePosition, PositionLost, read_position_file
 from .directories import UpgradeDirectory, UpgradeRefused
 from .format_1 import decode_old_row, decode_old_topology, decode_reported_position
 

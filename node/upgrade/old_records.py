@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Iterator
 
 from ...ring.topology import partition_of_group
-from ..statemachine.encoding import StoredRecord
-from ..storage import keyspace
-from ..storage.checksums import Damaged
-from ..storage.keyspace import PREFIX_BYTES, Kind
+from ..state.statemachine.encoding import StoredRecord
+from ..state.storage import keyspace
+from ..state.storage.checksums import Damaged
+from ..state.storage.keyspace import PREFIX_BYTES, Kind
 from .format_1 import OldMutation, decode_old_command, decode_old_row, old_partition_of, old_record_bytes
 from .old_replicas import RecordSource
 

@@ -8,9 +8,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, GroupState, LogEntry, ReplicaRecord
-from ..storage import keyspace
-from ..storage.checksums import Damaged, decode_message
-from ..storage.replica_records import GONE, HEALTHY
+from ..state.storage import keyspace
+from ..state.storage.checksums import Damaged, decode_message
+from ..state.storage.replica_records import GONE, HEALTHY
 from .directories import UpgradeRefused
 from .old_nodes import OldNode
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field, replace
 
 from xxhash import xxh3_128_intdigest
 
-from ...api._internal.wire.addresses import is_loopback, parse_address
 from ...api.limits import MIB, Limits
+from ...core.text.addresses import is_loopback, parse_address
 from ...ring.changes import TopologyChangeRefused, remove
 from ...ring.hashing import partition_of
 from ...ring.topology import (
@@ -24,15 +24,15 @@ from ...ring.topology import (
     group_of_partition,
     partition_of_group,
 )
-from ..datadir.directory import FORMAT, Identity
-from ..datadir.disk_space import read_disk_space, reserve_in_bytes
-from ..replication.proposals import ANCHOR_AHEAD_MS_MAX
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS
-from ..statemachine.encoding import ROW_HEAD_BYTES, StoredRecord, split_indexes
-from ..statemachine.records import record_bytes
-from ..storage.checksums import Damaged, add_checksum
-from ..storage.engine import Row
-from ..storage.keyspace import Kind, prefix, row_key
+from ..cluster.replication.proposals import ANCHOR_AHEAD_MS_MAX
+from ..state.datadir.directory import FORMAT, Identity
+from ..state.datadir.disk_space import read_disk_space, reserve_in_bytes
+from ..state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ..state.statemachine.encoding import ROW_HEAD_BYTES, StoredRecord, split_indexes
+from ..state.statemachine.records import record_bytes
+from ..state.storage.checksums import Damaged, add_checksum
+from ..state.storage.engine import Row
+from ..state.storage.keyspace import Kind, prefix, row_key
 from .directories import UpgradeDirectory, UpgradeRefused, size_on_disk
 from .format_1 import decode_old_change
 from .old_nodes import OldCluster

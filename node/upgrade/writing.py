@@ -4,26 +4,26 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
 
-from ...api._internal.host.durability import make_directory, write_durably
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState
+from ...core.host.durability import make_directory, write_durably
 from ...gossip.core.member import Member, MemberState
 from ...gossip.core.wire import encode
 from ...ring.node import NodeDescriptor
-from ..datadir.cluster_secret import SECRET_FILE
-from ..datadir.directory import FORMAT
-from ..datadir.verification import find_engine_loss
-from ..own_records.known_members import member_key
-from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
-from ..statemachine.contract import initial_state, load_state
-from ..statemachine.topology import stage_initial_system_group
-from ..storage.checksums import add_checksum
-from ..storage.engine import Engine, Row, WriteBatch
-from ..storage.keyspace import Kind, kind_range, vote_key
-from ..storage.opening import open_engine
-from ..storage.replica_records import put_initial_replica
-from ..storage.sequenced import POSITION_KEY
-from ..storage.synced_position import (
+from ..state.datadir.cluster_secret import SECRET_FILE
+from ..state.datadir.directory import FORMAT
+from ..state.datadir.verification import find_engine_loss
+from ..state.own_records.known_members import member_key
+from ..state.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
+from ..state.statemachine.contract import initial_state, load_state
+from ..state.statemachine.topology import stage_initial_system_group
+from ..state.storage.checksums import add_checksum
+from ..state.storage.engine import Engine, Row, WriteBatch
+from ..state.storage.keyspace import Kind, kind_range, vote_key
+from ..state.storage.opening import open_engine
+from ..state.storage.replica_records import put_initial_replica
+from ..state.storage.sequenced import POSITION_KEY
+from ..state.storage.synced_position import (
     POSITION_FILE,
     EnginePosition,
     new_engine_id,

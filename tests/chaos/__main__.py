@@ -23,7 +23,7 @@ from support.load import Failure, Load, running_load
 from support.nodes import NodeProcess, metrics_of, running_nodes, wait_for_preferred_leaders, wait_until
 
 from ringhold import Tls
-from ringhold.node.tls.creation import CertificateAuthority, create_authority
+from ringhold.node.base.tls.creation import CertificateAuthority, create_authority
 
 from . import porcupine
 from .disk import faulty_disk

@@ -16,18 +16,18 @@ from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.admin.access_commands import AccessCommands
-from ringhold.node.admin.activity import ActivityCollector, ActivityLog
-from ringhold.node.admin.explanation import KeyExplainer
-from ringhold.node.membership.feature_levels import FeatureLevels
-from ringhold.node.rebalance.admin_commands import AdminCommands
-from ringhold.node.rebalance.cluster_upgrade import ClusterUpgrade
-from ringhold.node.rebalance.rebalancer import CollectedPlacements
-from ringhold.node.rebalance.topology_changes import run_inline
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.membership.feature_levels import FeatureLevels
+from ringhold.node.control.admin.access_commands import AccessCommands
+from ringhold.node.control.admin.activity import ActivityCollector, ActivityLog
+from ringhold.node.control.admin.explanation import KeyExplainer
+from ringhold.node.control.rebalance.admin_commands import AdminCommands
+from ringhold.node.control.rebalance.cluster_upgrade import ClusterUpgrade
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.control.rebalance.topology_changes import run_inline
+from ringhold.node.requests.watch.streams import Watches
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import Backends, handlers_of
-from ringhold.node.watch.streams import Watches
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 

@@ -5,10 +5,10 @@ import random
 from dataclasses import dataclass, replace
 from typing import Any, Self
 
-from ringhold.api._internal.aggregates.notation import NamedAggregation
-from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api.client._async.aggregates import fetch_aggregate
 from ringhold.api.client._core.query_pages import criteria_of
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.filters.parsing import parse_filter
 
 from .aggregates import CLOCKS, Invalid, Question
 from .calls import Session

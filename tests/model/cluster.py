@@ -26,12 +26,12 @@ from support.call_server import dispatcher_of
 import ringhold.api.client._async.transactions
 import ringhold.api.client._core.long_batch  # noqa: F401 - `replaced` reaches only modules that are imported
 from ringhold import AsyncClient, ClientConfig
-from ringhold.api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
 from ringhold.api.client._async import connections
 from ringhold.api.client._core.routing import ProbeReport
 from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.process.servers import backends_of
 from ringhold.node.server.grpc.services import GrpcMethod

@@ -21,8 +21,8 @@ from support import generated_models as drawn
 from support.generated_models import LIBRARIES, ONLY_PYDANTIC, Colour, FieldPlan, Kind, ModelPlan, Point
 
 from ringhold import AsyncClient, Conflict, Index, InvalidRequest, MigrationFailed, ModelMismatch, PartlyPatched, Set
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.models import model_fields
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.schema.models import model_fields
 
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
 TYPES = {"string": str, "double": float, "bool": bool, "array": list | set}

@@ -20,11 +20,11 @@ import msgspec
 import pydantic
 
 from ringhold import ModelMismatch
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.models import unchecked_json
-from ringhold.api.client._models.unknown_fields import remembered
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.schema.models import unchecked_json
+from ringhold.api.client._collections.unknown_fields import remembered
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
 
 SHAPES = {
     "id": {"id": int, "state": str, "count": int},

@@ -7,7 +7,7 @@ import pytest
 from model.filters import MODEL_VOCABULARY, Vocabulary, draw_filter, matches
 from model.worlds import FIELDS, TEXTS
 
-from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.core.language.filters.parsing import parse_filter
 
 pytestmark = pytest.mark.long
 

@@ -1,7 +1,7 @@
 """Cuts the power at random points of a recording, and checks what an engine does with the remaining files.
 
-The contract is that of node/storage/engine.py: after a crash the engine opens, holds a prefix of the written batches
-that includes all synced ones, and accepts further writes.
+The contract is that of node/state/storage/engine.py: after a crash the engine opens, holds a prefix of the written
+batches that includes all synced ones, and accepts further writes.
 """
 
 import asyncio
@@ -17,8 +17,8 @@ from typing import TypeAlias
 
 from support.engine_writer import all_rows, batch_number, last_batch_number, rows_after_batch
 
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import Engine, EngineFailed, Row
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import Engine, EngineFailed, Row
 
 from .disk import Content, Disk, Names, read_files, write_files
 from .recording import Entry, Kind, record

@@ -14,9 +14,9 @@ from power.recording import CompilerMissing, Kind, build_recorder, record
 from power.writer import Recorder
 from support.table_files import ROWS, all_parts, ingest, random_rows, stored_rows
 
-from ringhold.node.storage.engine import EngineDamaged, WriteBatch
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-from ringhold.node.storage.rocksdb.tables import TRANSFERS
+from ringhold.node.state.storage.engine import EngineDamaged, WriteBatch
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.rocksdb.tables import TRANSFERS
 
 STATUS = b"\x00status"
 NEW_ROWS = random_rows(20)

@@ -17,7 +17,7 @@ from power.power_cuts import ExpectedRows, PowerCuts, Report
 from power.recording import CompilerMissing, Entry, Kind, build_recorder, record
 from power.writer import KINDS, SQLITE_REWRITE
 
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.storage.opening import ENGINES
 
 pytestmark = pytest.mark.long
 

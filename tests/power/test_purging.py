@@ -14,8 +14,8 @@ from power.recording import CompilerMissing, Kind, build_recorder, record
 from power.writer import Recorder, small_engine
 from support.file_search import find_secrets, secret
 
-from ringhold.node.storage.engine import EngineDamaged, WriteBatch
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.storage.engine import EngineDamaged, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES
 
 ROWS = {b"k%03d" % number: Random(number).randbytes(500) for number in range(200)}
 ENDS = (b"a", b"z")

@@ -9,8 +9,8 @@ from power.disk import O_CREAT, Disk, File, Write
 from power.recording import CompilerMissing, Kind, build_recorder, record
 from support.engine_writer import batch_number
 
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-from ringhold.node.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.rocksdb.options import RocksdbConfig
 
 pytestmark = pytest.mark.long
 

@@ -18,11 +18,11 @@ from random import Random
 
 from support.engine_writer import batch_number, create_format_2_file, last_batch_number
 
-from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.opening import ENGINES
-from ringhold.node.storage.rocksdb.engine import RocksdbConfig, RocksdbEngine
-from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.sqlite.settings import SqliteConfig
+from ringhold.node.state.storage.engine import Engine
+from ringhold.node.state.storage.opening import ENGINES
+from ringhold.node.state.storage.rocksdb.engine import RocksdbConfig, RocksdbEngine
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.sqlite.settings import SqliteConfig
 
 KIB = 1024
 WRITES_DURING_SYNC_MAX = 4

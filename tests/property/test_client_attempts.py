@@ -7,7 +7,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.client._core.calls import (
     TIMEOUTS,
     AttemptFailed,
@@ -26,6 +25,7 @@ from ringhold.api.client._core.wire import resolve_request
 from ringhold.api.client.operations import Delete, Get, Increment, Set
 from ringhold.api.errors import CLASS_BY_REASON, InDoubt, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.core.wire.status import to_operation_error
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL
 

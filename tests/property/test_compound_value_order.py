@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold import decode_index_value, encode_index_value
-from ringhold.api._internal.indexes.index_values import (
+from ringhold.core.language.indexes.index_values import (
     COMPOUND,
     descending_range,
     descending_value,
@@ -14,8 +14,8 @@ from ringhold.api._internal.indexes.index_values import (
     with_directions,
     without_directions,
 )
-from ringhold.node.query.execution.mirrored_pairs import mirrored_edge, mirrored_pair, stored_edge
-from ringhold.node.storage.keyspace import make_pair
+from ringhold.node.requests.query.execution.mirrored_pairs import mirrored_edge, mirrored_pair, stored_edge
+from ringhold.node.state.storage.keyspace import make_pair
 
 pytestmark = pytest.mark.long
 

@@ -8,10 +8,10 @@ from random import Random
 import pytest
 from support.index_cases import random_definition, random_record
 
-from ringhold.api._internal.indexes.direct_derivation import ENTRIES_MAX, ENTRY_BYTES_MAX
-from ringhold.api._internal.indexes.index_definitions import FIRST_RULES, NAME_BYTES_MAX, SIGNED_RULES, IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver
-from ringhold.api._internal.indexes.index_values import encode_index_value, encode_plain_number
+from ringhold.core.language.indexes.direct_derivation import ENTRIES_MAX, ENTRY_BYTES_MAX
+from ringhold.core.language.indexes.index_definitions import FIRST_RULES, NAME_BYTES_MAX, SIGNED_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.index_values import encode_index_value, encode_plain_number
 
 
 @pytest.mark.parametrize("seeds", [25, pytest.param(2_000, marks=pytest.mark.exhaustive)])

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from support.engine_writer import ExpectedRows, all_rows, batch_number, last_batch_number, rows_after_batch
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.engine import Engine, EngineView, Reader, Row, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.state.storage.engine import Engine, EngineView, Reader, Row, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
 
 pytestmark = pytest.mark.long
 

@@ -23,14 +23,14 @@ from support.virtual_time import eventually, pass_time
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.log import decode_entry
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, KINDS, SNAPSHOT_OFFER, VOTE, VOTE_RESPONSE
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.raft.validation import InvalidMessage, check_numbers, decode_entries
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.pending import Applied, NotLeader
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.statemachine.encoding import decode_outcome
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.pending import Applied, NotLeader
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.raft.log import decode_entry
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, KINDS, SNAPSHOT_OFFER, VOTE, VOTE_RESPONSE
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.state.raft.validation import InvalidMessage, check_numbers, decode_entries
+from ringhold.node.state.statemachine.encoding import decode_outcome
 
 pytestmark = pytest.mark.long
 

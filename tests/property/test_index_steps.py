@@ -12,9 +12,6 @@ from support.record_group import START_MS
 from support.releases import RELEASE_0_11
 from support.step_replay import GROUP, RecordingReplica, replayed
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.slicing import finished
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_THEN,
     Catalog,
@@ -23,21 +20,24 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     LogEntry,
     TransactionStep,
 )
-from ringhold.node.indexes import build_pace, builder
-from ringhold.node.indexes.survey import next_survey_step
-from ringhold.node.statemachine import declared_indexes, operations
-from ringhold.node.statemachine.array_fields import DONE, NOT_BEGUN
-from ringhold.node.statemachine.catalog import BUILDING, encode_index_command, entry_of, load_copy
-from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
-from ringhold.node.statemachine.derivation import additions_to
-from ringhold.node.statemachine.encoding import ROW, encode_content, encode_derived, with_derived
-from ringhold.node.statemachine.index_rows import changed_index_keys
-from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.row_splicing import split_row
-from ringhold.node.statemachine.steps import part_id
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.keyspace import Kind, escape, row_key
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import finished
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.node.control.indexes import build_pace, builder
+from ringhold.node.control.indexes.survey import next_survey_step
+from ringhold.node.state.statemachine import declared_indexes, operations
+from ringhold.node.state.statemachine.array_fields import DONE, NOT_BEGUN
+from ringhold.node.state.statemachine.catalog import BUILDING, encode_index_command, entry_of, load_copy
+from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.state.statemachine.derivation import additions_to
+from ringhold.node.state.statemachine.encoding import ROW, encode_content, encode_derived, with_derived
+from ringhold.node.state.statemachine.index_rows import changed_index_keys
+from ringhold.node.state.statemachine.operations import Command, encode_set, parse_command, wrap_command
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.row_splicing import split_row
+from ringhold.node.state.statemachine.steps import part_id
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.keyspace import Kind, escape, row_key
 
 NAMES = ("i", "ii", "a", "\0i", "À")
 """They end like each other, like indexed values, or like the first byte of a size."""

@@ -7,12 +7,12 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from ringhold.api._internal.documents import json_texts
-from ringhold.api._internal.documents.json_texts import MEMBERS_AT_ONCE_MAX, members_of
-from ringhold.api._internal.documents.merge_patch import Patcher
-from ringhold.api._internal.slicing import finished
-from ringhold.node.reading.projection import chosen_by, project_row
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row
+from ringhold.core.language.documents import json_texts
+from ringhold.core.language.documents.json_texts import MEMBERS_AT_ONCE_MAX, members_of
+from ringhold.core.language.documents.merge_patch import Patcher
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.reading.projection import chosen_by, project_row
+from ringhold.node.state.statemachine.encoding import StoredRecord, decode_row
 
 decode_at_once = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 

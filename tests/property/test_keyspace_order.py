@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.stored_keys import GROUP_MAX
 
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.keyspace import Bounds, Kind
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Bounds, Kind
 
 pytestmark = pytest.mark.long
 

@@ -5,15 +5,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
-from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.merge import NodeMatches, Page, merge_page
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.wire import page_token
+from ringhold.core.wire.merge import NodeMatches, Page, merge_page
+from ringhold.node.state.statemachine.query_spec import (
     PageLimits,
     QuerySpec,
     Source,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.keyspace import Bounds
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Bounds
 
 pytestmark = pytest.mark.long
 

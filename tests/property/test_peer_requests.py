@@ -19,7 +19,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ringhold.node.statemachine.operations import Command
+from ringhold.node.state.statemachine.operations import Command
 
 pytestmark = pytest.mark.long
 

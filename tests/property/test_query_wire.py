@@ -5,18 +5,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ringhold.api._internal.aggregates.aggregations import Aggregation
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_fields import IndexField
-from ringhold.api._internal.wire.merge import NodeMatches
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryReply, QueryRequest
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
-from ringhold.node.query import wire
-from ringhold.node.query.leader.local_query import NodeAnswer
-from ringhold.node.reading.assumed_indexes import CatalogDiffers
-from ringhold.node.reading.pair_counts import GroupCount, IndexCount
-from ringhold.node.reading.united_indexes import UNITED_INDEX, united_ranges
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.language.aggregates.aggregations import Aggregation
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.wire.merge import NodeMatches
+from ringhold.node.requests.query import wire
+from ringhold.node.requests.query.leader.local_query import NodeAnswer
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
+from ringhold.node.state.reading.pair_counts import GroupCount, IndexCount
+from ringhold.node.state.reading.united_indexes import UNITED_INDEX, united_ranges
+from ringhold.node.state.statemachine.query_spec import (
     AggregateSpec,
     CountProgress,
     IndexBranch,
@@ -29,7 +29,7 @@ from ringhold.node.statemachine.query_spec import (
     Sorting,
     Source,
 )
-from ringhold.node.storage.keyspace import Bounds
+from ringhold.node.state.storage.keyspace import Bounds
 
 pytestmark = pytest.mark.long
 

@@ -3,8 +3,8 @@
 import pytest
 from support.raft_schedules import AbsenceSchedule, JointSchedule, Schedule
 
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.replica import Replica
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.replica import Replica
 
 pytestmark = pytest.mark.long
 

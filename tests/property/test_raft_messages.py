@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from support.raft_replica import Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, GONE, KINDS, RESPONSE_KINDS, SNAPSHOT_OFFER
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.validation import InvalidMessage
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, GONE, KINDS, RESPONSE_KINDS, SNAPSHOT_OFFER
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.validation import InvalidMessage
 
 pytestmark = pytest.mark.long
 

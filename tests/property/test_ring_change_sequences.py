@@ -9,7 +9,7 @@ from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
 
-from ringhold.node.statemachine.topology import decode_change, encode_change
+from ringhold.node.state.statemachine.topology import decode_change, encode_change
 from ringhold.ring.changes import (
     TopologyChange,
     TopologyChangeRefused,

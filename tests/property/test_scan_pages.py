@@ -7,16 +7,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
-from ringhold.api._internal.wire.merge import merge_page
-from ringhold.node.reading.pair_counts import GroupCount, count_in_slices
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.wire.merge import merge_page
+from ringhold.node.state.reading.pair_counts import GroupCount, count_in_slices
+from ringhold.node.state.statemachine.query_spec import (
     Output,
     PageLimits,
     QuerySpec,
     Source,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.keyspace import Bounds
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Bounds
 
 pytestmark = pytest.mark.long
 

@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from support.rows import DictEngine, apply, command_of, delete_of, increment_of, resolve_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import (
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.state.statemachine.encoding import (
     CONDITION_NOT_MET,
     NOT_A_NUMBER,
     NUMBER_OUT_OF_RANGE,
@@ -26,7 +26,7 @@ from ringhold.node.statemachine.encoding import (
     decode_row,
     encode_content,
 )
-from ringhold.node.statemachine.operations import (
+from ringhold.node.state.statemachine.operations import (
     CONDITIONAL,
     DELETE,
     INCREMENT,
@@ -36,10 +36,10 @@ from ringhold.node.statemachine.operations import (
     parse_command,
     split_operation,
 )
-from ringhold.node.statemachine.records import RecordStateMachine, record_bytes
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine.records import RecordStateMachine, record_bytes
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.keyspace import Kind
 
 pytestmark = pytest.mark.long
 

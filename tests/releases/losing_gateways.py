@@ -13,9 +13,9 @@ from threading import Event, Lock
 import grpc
 from support.nodes import wait_until
 
-from ringhold.api._internal.wire.commands import REQUEST_ID_KEY
 from ringhold.api.errors import CLIENT_RELEASE_KEY
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.core.wire.commands import REQUEST_ID_KEY
 
 STUBS = "stubs"
 """The name of the clients that report no release. A Python client is named by its release."""

@@ -36,11 +36,11 @@ from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.gossip.authentication import RequestSender
 from ringhold.gossip.http import ClusterGuard, HttpGossipTransport
-from ringhold.node.membership.formation import REQUEST_NEWEST, TOPOLOGY_ROUTE
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import decode_message
-from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.old_engines import open_old_engine
+from ringhold.node.cluster.membership.formation import REQUEST_NEWEST, TOPOLOGY_ROUTE
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import decode_message
+from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
 FIXTURE_NAMES = {

@@ -11,13 +11,13 @@ from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
 
 from ringhold import Client, Grant, Index, InvalidRequest, Right, Role, Unsupported, __version__
-from ringhold.api._internal.wire.access import operations_of
 from ringhold.api.backup import BackupDestination, create_backup
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.client._blocking.connections import BlockingConnections
 from ringhold.api.client._core.access import change_access_request
 from ringhold.api.client._core.calls import ResponseReceived
 from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2
+from ringhold.core.wire.access import operations_of
 
 pytestmark = pytest.mark.long
 

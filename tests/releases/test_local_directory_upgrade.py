@@ -12,7 +12,7 @@ from support.nodes import run_ringhold
 from support.releases import RELEASE_0_5, RELEASE_0_6, RELEASE_0_7, RELEASE_0_8, RELEASE_0_9, RELEASE_0_10, RELEASE_0_11
 
 from ringhold import Client
-from ringhold.node.datadir.directory import format_of_level
+from ringhold.node.state.datadir.directory import format_of_level
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 READER = "import sys, ringhold; print(ringhold.Client.local(sys.argv[1], timeout=60).count(prefix='note/'))"

@@ -24,9 +24,9 @@ from ringhold import Client, DuplicateValue
 from ringhold.gossip.authentication import RequestReceiver
 from ringhold.gossip.core.wire import decode, encode
 from ringhold.gossip.http import ClusterGuard, routes
-from ringhold.node.datadir.directory import DataDirectory, format_of_level
-from ringhold.node.membership.feature_levels import PIN_ROUTE, PinRequest
-from ringhold.node.membership.formation import FORMATION_ROUTE, FormationState
+from ringhold.node.cluster.membership.feature_levels import PIN_ROUTE, PinRequest
+from ringhold.node.cluster.membership.formation import FORMATION_ROUTE, FormationState
+from ringhold.node.state.datadir.directory import DataDirectory, format_of_level
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 

@@ -12,18 +12,18 @@ from support.releases import RELEASE_0_4, RELEASE_0_11
 from support.scrubbing import steps_of
 
 from ringhold import Client
-from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import SWEEP_KEY, row_key
-from ringhold.node.storage.sqlite.tables import SCAN_FROM
+from ringhold.node.cluster.scrub.group_checks import check_group
+from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubRecord
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import SWEEP_KEY, row_key
+from ringhold.node.state.storage.sqlite.tables import SCAN_FROM
 
 pytestmark = pytest.mark.exhaustive
 
 WITHOUT_FIRST_DELAY = """
 import runpy, sys
-from ringhold.node.scrub import scrubber
+from ringhold.node.cluster.scrub import scrubber
 scrubber.FIRST_PASS_DELAY_S = scrubber.SAVE_INTERVAL_S = 0.5
 del sys.argv[:3]
 runpy.run_module("ringhold", run_name="__main__")

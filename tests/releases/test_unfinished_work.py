@@ -10,9 +10,9 @@ from support.releases import RELEASE_0_2, RELEASE_0_11
 
 from ringhold import DuplicateValue, Set
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.storage.checksums import decode_message
-from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.old_engines import open_old_engine
+from ringhold.node.state.storage.checksums import decode_message
+from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.old_engines import open_old_engine
 
 pytestmark = pytest.mark.long
 

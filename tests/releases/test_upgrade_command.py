@@ -14,12 +14,12 @@ from releases.upgraded_folders import files_of, format_of, stored_records, topol
 from support.releases import RELEASE_0_1, RELEASE_0_1_FORMAT_1
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.datadir.directory import FORMAT, DataDirectory
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum, decode_message
-from ringhold.node.storage.engine import EngineFull
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.datadir.directory import FORMAT, DataDirectory
+from ringhold.node.state.datadir.disk_space import DiskSpace
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum, decode_message
+from ringhold.node.state.storage.engine import EngineFull
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.node.upgrade import old_records, planning, writing
 from ringhold.node.upgrade.directories import UpgradeDirectory, lock_for_exchange
 from ringhold.node.upgrade.format_1 import MESSAGE_CLASSES, old_partition_of

@@ -11,8 +11,8 @@ from releases.stopped_clusters import ENGINES, unpack_cluster
 from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_records, upgrade
 from support.releases import RELEASE_0_1_FORMAT_1
 
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.storage.directory_lock import FolderError
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.storage.directory_lock import FolderError
 
 pytestmark = pytest.mark.long
 

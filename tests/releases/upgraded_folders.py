@@ -11,13 +11,13 @@ from support.forked_processes import fork_server
 
 from ringhold import Record
 from ringhold.node.cli.app import main
-from ringhold.node.own_records.topology_store import TOPOLOGY_KEY, stored_topology
-from ringhold.node.statemachine.encoding import decode_row
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.scanning import scan_all
+from ringhold.node.state.own_records.topology_store import TOPOLOGY_KEY, stored_topology
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.scanning import scan_all
 from ringhold.ring.hashing import partition_of
 
 from .stopped_clusters import noted

@@ -15,8 +15,8 @@ from ringhold.api.client._core.wire import result_of
 from ringhold.api.errors import InvalidRequest, KeyNotFound
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, SlowRequest
-from ringhold.node.admin.activity import LIMIT_MAX
-from ringhold.node.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
+from ringhold.node.control.admin.activity import LIMIT_MAX
+from ringhold.node.control.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
 from ringhold.node.server.methods import BACKUPS, KV, METHODS, SIMPLE
 from ringhold.node.server.metrics.activity_totals import activity_totals
 from ringhold.node.server.metrics.observer import EndedRequest, RequestObserver

@@ -11,12 +11,18 @@ from simulation.workloads.swarm import Draw
 from simulation.world import seams
 from simulation.world.patches import Replace, patched
 
-from ringhold.node.statemachine.encoding import decode_outcome
-from ringhold.node.statemachine.history import NO_EXPIRIES
-from ringhold.node.statemachine.operations import CONDITIONAL, Command, encode_operation, parse_command, split_operation
-from ringhold.node.statemachine.records import version_of
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine.encoding import decode_outcome
+from ringhold.node.state.statemachine.history import NO_EXPIRIES
+from ringhold.node.state.statemachine.operations import (
+    CONDITIONAL,
+    Command,
+    encode_operation,
+    parse_command,
+    split_operation,
+)
+from ringhold.node.state.statemachine.records import version_of
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind
 
 pytestmark = pytest.mark.exhaustive
 

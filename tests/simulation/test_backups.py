@@ -12,15 +12,15 @@ from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire.access import operations_of
 from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.backups.leader import BackupLeader
-from ringhold.node.backups.pages import BackupPageReader
-from ringhold.node.replication import instant_sweeper
-from ringhold.node.statemachine import instants
-from ringhold.node.storage.keyspace import Kind
+from ringhold.core.wire.access import operations_of
+from ringhold.node.cluster.replication import instant_sweeper
+from ringhold.node.control.backups.leader import BackupLeader
+from ringhold.node.control.backups.pages import BackupPageReader
+from ringhold.node.state.statemachine import instants
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.access import AccessRules
 
 pytestmark = pytest.mark.long

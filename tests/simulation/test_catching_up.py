@@ -11,10 +11,10 @@ from simulation.world.scripted import GROUP, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.admin.catching_up import PATIENCE_S
-from ringhold.node.admin.cluster_health import HEALTHY
-from ringhold.node.admin.replica_survey import survey_replicas
-from ringhold.node.raft.standing import LAG_S_MAX
+from ringhold.node.control.admin.catching_up import PATIENCE_S
+from ringhold.node.control.admin.cluster_health import HEALTHY
+from ringhold.node.control.admin.replica_survey import survey_replicas
+from ringhold.node.state.raft.standing import LAG_S_MAX
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 pytestmark = pytest.mark.long

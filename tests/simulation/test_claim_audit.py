@@ -14,9 +14,9 @@ from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, DropIndexRequest
-from ringhold.node.indexes import claim_audit
-from ringhold.node.statemachine.claims import StoredClaims
-from ringhold.node.statemachine.steps import CANDIDATES_MAX
+from ringhold.node.control.indexes import claim_audit
+from ringhold.node.state.statemachine.claims import StoredClaims
+from ringhold.node.state.statemachine.steps import CANDIDATES_MAX
 
 pytestmark = pytest.mark.long
 

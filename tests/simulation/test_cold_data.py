@@ -10,7 +10,7 @@ from support.virtual_time import pass_time
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.storage import cold_reads
+from ringhold.node.state.storage import cold_reads
 
 pytestmark = pytest.mark.long
 

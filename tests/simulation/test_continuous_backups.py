@@ -17,11 +17,11 @@ from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.backups.leader import BackupLeader
-from ringhold.node.peers.exchange import RequestLost
-from ringhold.node.statemachine import instants, journals
-from ringhold.node.statemachine.modes import SLOTS_MAX
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.cluster.peers.exchange import RequestLost
+from ringhold.node.control.backups.leader import BackupLeader
+from ringhold.node.state.statemachine import instants, journals
+from ringhold.node.state.statemachine.modes import SLOTS_MAX
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.topology import partition_of_group
 
 pytestmark = pytest.mark.long

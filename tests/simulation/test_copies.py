@@ -13,7 +13,7 @@ from simulation.world.machines import Machine
 from simulation.world.simulator import Simulator
 from support.virtual_time import pass_time
 
-from ringhold.node.membership.identity_conflict import IdentityConflict
+from ringhold.node.cluster.membership.identity_conflict import IdentityConflict
 
 pytestmark = pytest.mark.long
 

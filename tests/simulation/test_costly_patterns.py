@@ -10,8 +10,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
-from ringhold.node.runtime.slices import Slice
-from ringhold.node.statemachine import patch_results
+from ringhold.node.base.runtime.slices import Slice
+from ringhold.node.state.statemachine import patch_results
 
 pytestmark = pytest.mark.long
 
@@ -46,7 +46,7 @@ async def test_a_gateway_stops_searching_at_the_deadline(monkeypatch, in_transac
 async def test_a_recheck_has_a_work_limit_although_the_query_has_none(monkeypatch):
     """The other patches of the partition wait for it."""
     monkeypatch.setattr(patch_results, "RECORD_WORK_MAX", 100_000)
-    monkeypatch.setattr("ringhold.api._internal.filters.pattern_automaton.CACHE_BYTES_MAX", 10_000)
+    monkeypatch.setattr("ringhold.core.language.filters.pattern_automaton.CACHE_BYTES_MAX", 10_000)
 
     def patch(pattern):
         criteria = {"filter": json.dumps({"text": {"$regex": pattern}}), "allow_scan": True}

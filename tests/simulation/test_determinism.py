@@ -75,7 +75,7 @@ def test_the_hash_seed_changes_nothing(draw: Draw, first_run: RunResult) -> None
 
 DECODE_UNDER_LOWERED_LIMITS = """
 import msgspec
-from ringhold.node.gateway.bulk import delete_range, key_pages
+from ringhold.node.requests.gateway.bulk import delete_range, key_pages
 key_pages.KEYS_PER_PAGE_MAX = delete_range.PARTITIONS_PER_PAGE = 1
 msgspec.convert([b"id", [(1, b"a"), (1, b"b")], b""], key_pages.PendingKeys)
 msgspec.convert([b"id", [(0, 1, b"a"), (1, 1, b"b")], 2], delete_range.RangeDeletePosition)

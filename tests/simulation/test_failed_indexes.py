@@ -9,8 +9,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import ChangeRefused, Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_BUILDING, INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import build_pace
-from ringhold.node.replication.expiry import RecordExpiry
+from ringhold.node.cluster.replication.expiry import RecordExpiry
+from ringhold.node.control.indexes import build_pace
 
 pytestmark = pytest.mark.long
 

@@ -12,11 +12,11 @@ from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest
-from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.filtered import set_filter, with_plain_match
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway.bulk.delete_matches import PendingKeys
+from ringhold.core.wire import page_token
+from ringhold.core.wire.filtered import set_filter, with_plain_match
+from ringhold.node.requests.gateway.bulk.delete_matches import PendingKeys
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

@@ -17,11 +17,11 @@ from support.memory_engine import MemoryEngine
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.own_records.reported_positions import ReportedPositions
-from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
-from ringhold.node.peers.transport import PeerAddress, PeerHandlers, Session
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
+from ringhold.node.cluster.peers.transport import PeerAddress, PeerHandlers, Session
+from ringhold.node.state.own_records.reported_positions import ReportedPositions
+from ringhold.node.state.storage.synced_position import NO_POSITION, EnginePosition
 
 HEARTBEATS = 200
 INTERVAL_S = 0.002

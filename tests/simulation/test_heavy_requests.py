@@ -10,29 +10,29 @@ from support.scrubbing import steps_of
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.filters import evaluation
-from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryRequest, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.gateway import batches
-from ringhold.node.gateway import leader_service as service
-from ringhold.node.reading.projection import chosen_by, project_row
-from ringhold.node.replication import applier
-from ringhold.node.replication.leader_transfer import DRAINING
-from ringhold.node.router.router import Router
-from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.statemachine import patch_results
-from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
-from ringhold.node.statemachine.operations import Command, encode_set
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind
+from ringhold.core.language.filters import evaluation
+from ringhold.core.language.indexes import field_values, index_derivation
+from ringhold.node.cluster.replication import applier
+from ringhold.node.cluster.replication.leader_transfer import DRAINING
+from ringhold.node.cluster.scrub.group_checks import check_group
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.requests import leader_service as service
+from ringhold.node.requests.gateway import batches
+from ringhold.node.requests.router.router import Router
+from ringhold.node.state.reading.projection import chosen_by, project_row
+from ringhold.node.state.statemachine import patch_results
+from ringhold.node.state.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
+from ringhold.node.state.statemachine.operations import Command, encode_set
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

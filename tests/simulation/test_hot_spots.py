@@ -15,8 +15,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ringhold.node.admin import hot_spots
-from ringhold.node.admin.heavy_hitters import WINDOW_S
+from ringhold.node.control.admin import hot_spots
+from ringhold.node.control.admin.heavy_hitters import WINDOW_S
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long

@@ -10,9 +10,9 @@ from simulation.world.machines import Machine
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.links import REST_ROUNDS
-from ringhold.node.raft.support import HEARTBEAT_INTERVAL_S
-from ringhold.node.replication.replication import Replication
+from ringhold.node.cluster.peers.links import REST_ROUNDS
+from ringhold.node.cluster.replication.replication import Replication
+from ringhold.node.state.raft.support import HEARTBEAT_INTERVAL_S
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

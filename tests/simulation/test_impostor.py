@@ -10,8 +10,8 @@ from simulation.world.transport import SimulatedTransport
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftFrame, RaftMessage
 from ringhold.node.node import RunningNode
-from ringhold.node.raft.messages import KINDS
-from ringhold.node.raft.validation import InvalidMessage
+from ringhold.node.state.raft.messages import KINDS
+from ringhold.node.state.raft.validation import InvalidMessage
 
 pytestmark = pytest.mark.long
 

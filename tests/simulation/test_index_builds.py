@@ -20,16 +20,16 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     INDEX_STATE_READY,
     INDEX_STATE_UNKNOWN,
 )
-from ringhold.node.indexes import build_pace, builder
-from ringhold.node.replication.pacer import IDLE_AFTER_S
+from ringhold.node.cluster.replication.pacer import IDLE_AFTER_S
+from ringhold.node.control.indexes import build_pace, builder
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
 from ringhold.node.server.methods import INDEXES, KV
 from ringhold.node.server.metrics.call_counters import CallCounters
 from ringhold.node.server.metrics.record_calls import RecordCalls
-from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, encode_derived
-from ringhold.node.statemachine.operations import Command, encode_set
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES, encode_derived
+from ringhold.node.state.statemachine.operations import Command, encode_set
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

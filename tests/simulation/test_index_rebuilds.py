@@ -13,7 +13,6 @@ from simulation.test_unique_builds import built, claims_on, holder_of, numbered,
 from support.simulated_cluster import cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.declared_indexes import declared_index_of, running_successor
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest
@@ -21,14 +20,15 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway.bulk import delete_matches, key_pages
-from ringhold.node.indexes import build_pace, coordinator, permissions
-from ringhold.node.indexes.successors import successor_entry, switch_to
-from ringhold.node.query.execution.key_walk import KeyWalk, WalkPosition
-from ringhold.node.query.execution.pipeline_types import QuerySelection
-from ringhold.node.query.leader import local_query
-from ringhold.node.reading.assumed_indexes import CatalogDiffers
-from ringhold.node.statemachine.catalog import load_catalog
+from ringhold.core.wire import page_token
+from ringhold.node.control.indexes import build_pace, coordinator, permissions
+from ringhold.node.control.indexes.successors import successor_entry, switch_to
+from ringhold.node.requests.gateway.bulk import delete_matches, key_pages
+from ringhold.node.requests.query.execution.key_walk import KeyWalk, WalkPosition
+from ringhold.node.requests.query.execution.pipeline_types import QuerySelection
+from ringhold.node.requests.query.leader import local_query
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
+from ringhold.node.state.statemachine.catalog import load_catalog
 
 pytestmark = pytest.mark.long
 

@@ -6,17 +6,17 @@ from simulation.test_unique_builds import store
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.access import message_of
 from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.errors import AccessDenied, ChangeRefused
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
-from ringhold.node.indexes import permissions
-from ringhold.node.indexes.service import describe
+from ringhold.core.wire.access import message_of
+from ringhold.node.control.indexes import permissions
+from ringhold.node.control.indexes.service import describe
 from ringhold.node.server.access.rights import check_index_creation
-from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
+from ringhold.node.state.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
 from ringhold.ring.access import Grant, Permissions, Right, Role, User
 
 GRANTS = {

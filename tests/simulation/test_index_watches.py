@@ -10,9 +10,9 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict
-from ringhold.api._internal.indexes.index_values import UntypedText
 from ringhold.api.client._core.wire import query_request, watch_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.indexes.index_values import UntypedText
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

@@ -3,9 +3,9 @@
 import pytest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, kind_range
-from ringhold.node.storage.replica_records import GONE, RECOVERY_REASON, put_replica_record
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, kind_range
+from ringhold.node.state.storage.replica_records import GONE, RECOVERY_REASON, put_replica_record
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from .world.fault_free import FaultFreeCluster, run_without_faults

@@ -8,7 +8,7 @@ from simulation.world.simulator import run_scenario
 
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine import history
+from ringhold.node.state.statemachine import history
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import partition_of_group
 

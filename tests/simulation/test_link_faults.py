@@ -9,7 +9,7 @@ from simulation.world.scripted import KEYS, ScriptedCluster, run_script
 from simulation.world.simulator import HOLD_DOWN_S_MAX
 from support.virtual_time import pass_time
 
-from ringhold.node.peers.links import HOLD_DOWN_S_MIN
+from ringhold.node.cluster.peers.links import HOLD_DOWN_S_MIN
 
 pytestmark = pytest.mark.long
 

@@ -10,10 +10,10 @@ from support.virtual_time import pass_time
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.raft import catch_up
-from ringhold.node.raft.states import LogBounds
-from ringhold.node.rebalance import snapshot_advice
-from ringhold.node.snapshots import installer, source, table_walk
+from ringhold.node.cluster.snapshots import installer, source, table_walk
+from ringhold.node.control.rebalance import snapshot_advice
+from ringhold.node.state.raft import catch_up
+from ringhold.node.state.raft.states import LogBounds
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

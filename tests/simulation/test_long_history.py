@@ -14,9 +14,9 @@ from ringhold.api.errors import Compacted, Unsupported
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.statemachine import history
-from ringhold.node.statemachine.operations import OUTCOME_SWEEP
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine import history
+from ringhold.node.state.statemachine.operations import OUTCOME_SWEEP
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
 from ringhold.ring.topology import FEATURE_LEVEL
 

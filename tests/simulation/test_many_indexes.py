@@ -11,17 +11,17 @@ from simulation.test_index_builds import damage_on, found, listed, settled, soon
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ringhold.api._internal.indexes.prefix_table import PrefixTable
 from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.errors import ChangeRefused, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
-from ringhold.node.indexes import permissions
-from ringhold.node.indexes.permissions import check_room_for_index
-from ringhold.node.statemachine import branches, declared_indexes, rehearsal
-from ringhold.node.statemachine.catalog import entry_of
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.indexes.prefix_table import PrefixTable
+from ringhold.node.control.indexes import permissions
+from ringhold.node.control.indexes.permissions import check_room_for_index
+from ringhold.node.state.statemachine import branches, declared_indexes, rehearsal
+from ringhold.node.state.statemachine.catalog import entry_of
 
 
 async def create(node, name, prefix, fields=("a",), **options):
@@ -83,7 +83,7 @@ async def lines_of_requests(node, round_name):
             found(node, value.encode(), "i1"),
             planned(node, value),
         ):
-            with counting_lines("/indexes/", "statemachine/", "node/query/") as lines:
+            with counting_lines("/indexes/", "statemachine/", "node/requests/query/") as lines:
                 await request
             counts.append(sum(lines))
             await pass_time(0.01)
@@ -152,7 +152,7 @@ def test_a_large_definition_counts_several_times():
 
 @virtual_time
 async def test_a_rebuild_does_not_move_an_index_onto_a_full_key(monkeypatch):
-    monkeypatch.setattr("ringhold.api._internal.indexes.index_definitions.DEFINITIONS_PER_KEY_MAX", 1)
+    monkeypatch.setattr("ringhold.core.language.indexes.index_definitions.DEFINITIONS_PER_KEY_MAX", 1)
     async with cluster(1) as made:
         await create(node := made.node(0), "a", "a/")
         await create(node, "b", "b/")

@@ -15,10 +15,10 @@ from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ChangeTopologyRequest, Request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.cluster.snapshots import progress
+from ringhold.node.control.rebalance import rebalancer
 from ringhold.node.node import RunningNode
-from ringhold.node.rebalance import rebalancer
-from ringhold.node.replication.pending import NotLeader
-from ringhold.node.snapshots import progress
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long

@@ -21,8 +21,8 @@ from simulation.world.simulator import Simulator, run_scenario
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.replica import Replica
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.replica import Replica
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long

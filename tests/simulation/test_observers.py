@@ -12,8 +12,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Confirmation, ConfirmRequest, ObserveRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.replication import expiry
-from ringhold.node.transactions import observers
+from ringhold.node.cluster.replication import expiry
+from ringhold.node.requests.transactions import observers
 
 
 async def answer_after(node, *changes):

@@ -11,10 +11,10 @@ from support.virtual_time import pass_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import CLUSTER_HEALTH_DEGRADED, CLUSTER_HEALTH_HEALTHY
 from ringhold.api.proto.ringhold.v1.kv_pb2 import IncrementRequest
-from ringhold.node.replication.outcome_sweeper import OutcomeSweeper
-from ringhold.node.replication.replication import TICK_INTERVAL_S
-from ringhold.node.statemachine import dedupe
-from ringhold.node.statemachine.records import RecordStateMachine
+from ringhold.node.cluster.replication.outcome_sweeper import OutcomeSweeper
+from ringhold.node.cluster.replication.replication import TICK_INTERVAL_S
+from ringhold.node.state.statemachine import dedupe
+from ringhold.node.state.statemachine.records import RecordStateMachine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -15,8 +15,8 @@ from support.virtual_time import eventually, virtual_time
 from ringhold import ConditionNotMet, Conflict, DuplicateValue, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
-from ringhold.node.gateway.bulk import patch_first
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.requests.gateway.bulk import patch_first
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

@@ -12,13 +12,13 @@ from support.simulated_cluster import cluster, value_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest
-from ringhold.api._internal.wire import page_token
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
-from ringhold.node.gateway.bulk import key_pages
-from ringhold.node.gateway.bulk.patch_matches import PatchPage
-from ringhold.node.query.execution import key_walk
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.core.wire import page_token
+from ringhold.node.requests.gateway.bulk import key_pages
+from ringhold.node.requests.gateway.bulk.patch_matches import PatchPage
+from ringhold.node.requests.query.execution import key_walk
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

@@ -6,10 +6,10 @@ import pytest
 from simulation.workloads.mixed_run import MixedRun, run_mixed
 from simulation.workloads.swarm import Draw
 
-from ringhold.api._internal.wire import coalescing
-from ringhold.api._internal.wire.coalesced_pages import CoalescedLookup
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame
-from ringhold.node.peers.request_queue import RequestQueue
+from ringhold.core.wire import coalescing
+from ringhold.core.wire.coalesced_pages import CoalescedLookup
+from ringhold.node.cluster.peers.request_queue import RequestQueue
 
 pytestmark = pytest.mark.long
 

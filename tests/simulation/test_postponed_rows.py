@@ -15,11 +15,11 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import DuplicateValue, Incomplete
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.query.leader.local_query import QUERIES_AT_ONCE_MAX
-from ringhold.node.replication.applier import Applier
-from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.statemachine import index_rows
-from ringhold.node.statemachine.contract import load_state
+from ringhold.node.cluster.replication.applier import Applier
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.requests.query.leader.local_query import QUERIES_AT_ONCE_MAX
+from ringhold.node.state.statemachine import index_rows
+from ringhold.node.state.statemachine.contract import load_state
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -15,12 +15,12 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, RingholdError, decode_index_value
-from ringhold.api._internal.indexes.index_values import UntypedText
-from ringhold.api._internal.indexes.selections import require_select, selects_whole_index
 from ringhold.api.client._core.wire import query_request, with_fields
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.indexes import build_pace
+from ringhold.core.language.indexes.index_values import UntypedText
+from ringhold.core.language.indexes.selections import require_select, selects_whole_index
+from ringhold.node.control.indexes import build_pace
 
 pytestmark = pytest.mark.long
 

@@ -8,16 +8,16 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.filters import pattern_automaton, patterns
 from ringhold.api.errors import AccessDenied, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+from ringhold.core.language.filters import pattern_automaton, patterns
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.query.execution import visible_matches
-from ringhold.node.query.execution.counts import PADDED_BYTES
-from ringhold.node.reading import continued_counts
+from ringhold.node.requests.query.execution import visible_matches
+from ringhold.node.requests.query.execution.counts import PADDED_BYTES
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES
+from ringhold.node.state.reading import continued_counts
 from ringhold.ring.access import Permissions, Right
 
 ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})

@@ -15,20 +15,20 @@ from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, RingholdError
-from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.indexes import service
-from ringhold.node.indexes.catalogs import Catalogs
-from ringhold.node.indexes.claim_collector import ClaimCollector
-from ringhold.node.query.execution.scatter_gather import ScatterGather
-from ringhold.node.query.execution.unique_lookup import UniqueLookups
-from ringhold.node.statemachine.catalog import load_copy
-from ringhold.node.storage.keyspace import escape
-from ringhold.node.transactions.claims import group_of_claim
-from ringhold.node.transactions.local_claims import LocalClaims
+from ringhold.core.language.indexes.selections import require_select
+from ringhold.node.control.indexes import service
+from ringhold.node.control.indexes.catalogs import Catalogs
+from ringhold.node.control.indexes.claim_collector import ClaimCollector
+from ringhold.node.requests.query.execution.scatter_gather import ScatterGather
+from ringhold.node.requests.query.execution.unique_lookup import UniqueLookups
+from ringhold.node.requests.transactions.claims import group_of_claim
+from ringhold.node.requests.transactions.local_claims import LocalClaims
+from ringhold.node.state.statemachine.catalog import load_copy
+from ringhold.node.state.storage.keyspace import escape
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import SYSTEM_GROUP
 

@@ -16,11 +16,11 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import EpochRequest, Request
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ringhold.node.admin.replica_survey import survey_replicas
-from ringhold.node.membership.topology_contact import LEASE_S
+from ringhold.node.cluster.membership.topology_contact import LEASE_S
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.control.admin.replica_survey import survey_replicas
 from ringhold.node.node import LEADER_WAIT_S_MAX
-from ringhold.node.raft.replica import Replica
-from ringhold.node.replication.pending import NotLeader
+from ringhold.node.state.raft.replica import Replica
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 pytestmark = pytest.mark.long

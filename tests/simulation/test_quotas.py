@@ -12,18 +12,18 @@ from support.damage import flip_bit
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
-from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
-from ringhold.node.indexes import builder
-from ringhold.node.indexes.build_quotas import forbids_build
-from ringhold.node.own_records.saved_usage import USAGE_COUNTER_PREFIX, load_usage_counters
-from ringhold.node.replication import usage_counters
-from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
+from ringhold.core.wire.access import message_of
+from ringhold.node.cluster.replication import usage_counters
+from ringhold.node.control.admin.quota_sums import IDLE_INTERVAL_S
+from ringhold.node.control.indexes import builder
+from ringhold.node.control.indexes.build_quotas import forbids_build
+from ringhold.node.state.own_records.saved_usage import USAGE_COUNTER_PREFIX, load_usage_counters
+from ringhold.node.state.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
 from ringhold.ring.access import Grant, Permissions, Right, Role, User
 from ringhold.ring.hashing import partition_of

@@ -7,12 +7,12 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
 from ringhold.api.errors import AccessDenied, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+from ringhold.core.wire.read_tokens import decode_read_token, encode_read_token
+from ringhold.node.requests.transactions import observers
 from ringhold.node.server.methods import KV, METHODS
-from ringhold.node.statemachine import range_checks
-from ringhold.node.transactions import observers
+from ringhold.node.state.statemachine import range_checks
 from ringhold.ring.access import Permissions, Right
 
 PREFIX = b"t/{ann}/"

@@ -16,8 +16,8 @@ from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.membership.cluster_membership import DEPARTURE_S
-from ringhold.node.membership.topology_contact import LEASE_S
+from ringhold.node.cluster.membership.cluster_membership import DEPARTURE_S
+from ringhold.node.cluster.membership.topology_contact import LEASE_S
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long

@@ -31,7 +31,7 @@ from simulation.world import seams
 from simulation.world.patches import Replace, patched
 from simulation.world.simulator import RunResult
 
-from ringhold.node.statemachine.operations import INCREMENT, TOUCH, ConditionKind
+from ringhold.node.state.statemachine.operations import INCREMENT, TOUCH, ConditionKind
 
 pytestmark = pytest.mark.long
 

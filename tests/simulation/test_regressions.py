@@ -16,10 +16,17 @@ from ringhold.api.client._core.retry_state import MutationRetryState
 from ringhold.api.errors import InvalidRequest, TimedOut
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
-from ringhold.node.membership.formation import CreateCluster, FormationState, decide, hash_of_seeds
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.query.leader.local_query import LocalQueries
-from ringhold.node.raft.messages import (
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.membership.formation import CreateCluster, FormationState, decide, hash_of_seeds
+from ringhold.node.cluster.replication.pending import AnchorOutOfRange, Applied
+from ringhold.node.cluster.replication.raft_storage import load_replica
+from ringhold.node.cluster.replication.replication import NodeProcess, Replication
+from ringhold.node.control.rebalance.node_admission import NodeAdmission
+from ringhold.node.control.rebalance.topology_changes import TopologyChanges, run_inline
+from ringhold.node.requests.query.leader.local_query import LocalQueries
+from ringhold.node.requests.router.router import check_anchor
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     CONFIRM_LEADER,
@@ -28,27 +35,20 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.support import SUPPORT_S, Support
-from ringhold.node.rebalance.node_admission import NodeAdmission
-from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
-from ringhold.node.replication.pending import AnchorOutOfRange, Applied
-from ringhold.node.replication.raft_storage import load_replica
-from ringhold.node.replication.replication import NodeProcess, Replication
-from ringhold.node.router.router import check_anchor
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
-from ringhold.node.statemachine.operations import Command
-from ringhold.node.statemachine.query_spec import (
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.support import SUPPORT_S, Support
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.state.statemachine.operations import Command
+from ringhold.node.state.statemachine.query_spec import (
     PageLimits,
     QuerySpec,
     Source,
 )
-from ringhold.node.statemachine.topology import encode_change
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import HEALTHY
+from ringhold.node.state.statemachine.topology import encode_change
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import HEALTHY
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.placement import initial_topology

@@ -18,11 +18,11 @@ from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, SetRequest
-from ringhold.node.scrub import comparison, digests, group_checks
-from ringhold.node.scrub.differences import Difference
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
-from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.replica_records import load_replica_records
+from ringhold.node.cluster.scrub import comparison, digests, group_checks
+from ringhold.node.cluster.scrub.differences import Difference
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.storage.keyspace import row_key
+from ringhold.node.state.storage.replica_records import load_replica_records
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

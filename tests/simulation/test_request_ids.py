@@ -16,7 +16,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import Get, Increment, InvalidRequest, RingholdError, Set
 from ringhold.api.errors import TRANSIENT_ERRORS, InDoubt
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 
 pytestmark = pytest.mark.long
 

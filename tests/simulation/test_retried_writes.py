@@ -13,8 +13,8 @@ from simulation.world.loop import wait_until
 from simulation.world.machines import PARTITIONS
 from support.virtual_time import pass_time
 
-from ringhold.node.statemachine import anchor_notes
-from ringhold.node.statemachine.dedupe import MINUTE_MS
+from ringhold.node.state.statemachine import anchor_notes
+from ringhold.node.state.statemachine.dedupe import MINUTE_MS
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -84,7 +84,9 @@ def test_retries_under_faults_while_a_period_ends(features, seed, monkeypatch):
     """A period lasts only a minute here."""
     monkeypatch.setattr(anchor_notes, "DEDUPE_WINDOW_MS", MINUTE_MS)
     found, find = [], anchor_notes.note_keys
-    monkeypatch.setattr("ringhold.node.statemachine.records.note_keys", lambda *given: found.append(1) or find(*given))
+    monkeypatch.setattr(
+        "ringhold.node.state.statemachine.records.note_keys", lambda *given: found.append(1) or find(*given)
+    )
 
     async def script(run: MixedRun) -> None:
         await run.start()

@@ -8,13 +8,13 @@ from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
-from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied, RateLimited
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest
-from ringhold.node.admin.access_commands import SIGN_OUT_INTERVAL_S, SIGN_OUTS_AT_ONCE_MAX
-from ringhold.node.membership.topology_contact import LEASE_S
+from ringhold.core.wire.access import message_of
+from ringhold.node.cluster.membership.topology_contact import LEASE_S
+from ringhold.node.control.admin.access_commands import SIGN_OUT_INTERVAL_S, SIGN_OUTS_AT_ONCE_MAX
 from ringhold.ring.access import DeleteAllUsers, DeleteUser, EndSession, RevokeToken, Token, User
 from ringhold.ring.topology import SYSTEM_GROUP
 

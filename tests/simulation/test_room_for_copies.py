@@ -15,8 +15,8 @@ from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.storage.engine import EngineStats
-from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
+from ringhold.node.state.storage.engine import EngineStats
+from ringhold.node.state.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
 
 pytestmark = pytest.mark.long
@@ -125,8 +125,8 @@ def test_a_lack_of_room_to_heal_is_reported_before_a_node_dies(monkeypatch: pyte
         assert not await problems(cluster)
         assert await gauges(cluster) == [0, 0, 0, 0]
 
-    monkeypatch.setattr("ringhold.node.rebalance.healing_forecast.INTERVAL_S", 0.5)
-    monkeypatch.setattr("ringhold.node.replication.replica_sizes.REPORTED_BYTES_S", 0.5)
+    monkeypatch.setattr("ringhold.node.control.rebalance.healing_forecast.INTERVAL_S", 0.5)
+    monkeypatch.setattr("ringhold.node.cluster.replication.replica_sizes.REPORTED_BYTES_S", 0.5)
     run_without_faults(scenario)
 
 

@@ -10,11 +10,11 @@ from support.scrubbing import steps_of
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.indexes import claim_audit
-from ringhold.node.scrub import group_checks, node_checks, scrubber
-from ringhold.node.scrub.progress import SCRUB_KEY, ScrubRecord, Stage
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.cluster.scrub import group_checks, node_checks, scrubber
+from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubRecord, Stage
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.control.indexes import claim_audit
+from ringhold.node.state.storage.keyspace import Kind
 
 pytestmark = pytest.mark.long
 

@@ -11,9 +11,9 @@ from support.virtual_time import end_tasks, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import DropIndexRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
-from ringhold.node.indexes import build_pace
-from ringhold.node.scrub import group_checks
-from ringhold.node.scrub.sweep import Sweep
+from ringhold.node.cluster.scrub import group_checks
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.control.indexes import build_pace
 
 
 @pytest.mark.long

@@ -12,8 +12,8 @@ from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
-from ringhold.node.admin.replica_survey import survey_replicas
-from ringhold.node.replication.events import DiskState
+from ringhold.node.cluster.replication.events import DiskState
+from ringhold.node.control.admin.replica_survey import survey_replicas
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 pytestmark = pytest.mark.long

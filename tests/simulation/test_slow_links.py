@@ -19,13 +19,13 @@ from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
+from ringhold.node.cluster.peers.transport import SnapshotRefused
+from ringhold.node.cluster.replication import link_health
+from ringhold.node.cluster.replication.leader_transfer import Traffic
+from ringhold.node.cluster.snapshots import installer, race, snapshots, source
+from ringhold.node.cluster.snapshots.precedence import Precedence
 from ringhold.node.node import RunningNode
-from ringhold.node.peers.transport import SnapshotRefused
-from ringhold.node.raft.states import LogBounds
-from ringhold.node.replication import link_health
-from ringhold.node.replication.leader_transfer import Traffic
-from ringhold.node.snapshots import installer, race, snapshots, source
-from ringhold.node.snapshots.precedence import Precedence
+from ringhold.node.state.raft.states import LogBounds
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import Topology, group_of_partition
 

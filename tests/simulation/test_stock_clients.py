@@ -8,9 +8,9 @@ from simulation.world.healing_cluster import HealingCluster, run
 from simulation.world.machines import Machine
 from support.virtual_time import pass_time
 
-from ringhold.api._internal.wire.status import as_repeatable
 from ringhold.api.errors import Code, InDoubt, Reason, RingholdError, code_of
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.wire.status import as_repeatable
 
 pytestmark = pytest.mark.long
 

@@ -16,9 +16,9 @@ from support.virtual_time import pass_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import STOP_PHASE_UNSPECIFIED
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.admin import stop_guard
-from ringhold.node.shutdown.policy import StopAction
-from ringhold.node.shutdown.shutdown import FixedPolicy, Shutdown, StopSignals
+from ringhold.node.base.shutdown.policy import StopAction
+from ringhold.node.base.shutdown.shutdown import FixedPolicy, Shutdown, StopSignals
+from ringhold.node.control.admin import stop_guard
 
 pytestmark = pytest.mark.long
 

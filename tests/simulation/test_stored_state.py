@@ -5,11 +5,11 @@ from support.memory_engine import MemoryEngine
 from support.rows import command_of, delete_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, index_key, kind_range, row_key, vote_key
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, index_key, kind_range, row_key, vote_key
 
 GROUP = 3
 COMMANDS = (

@@ -13,11 +13,11 @@ from support.virtual_time import pass_time
 
 from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest, SetRequest
-from ringhold.node.raft.support import DRIFT_MAX
-from ringhold.node.replication.expiry import ROUND_INTERVAL_S
-from ringhold.node.replication.log_clocks import CLOCKS_KEY
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
+from ringhold.node.cluster.replication.expiry import ROUND_INTERVAL_S
+from ringhold.node.cluster.replication.log_clocks import CLOCKS_KEY
+from ringhold.node.state.raft.support import DRIFT_MAX
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
 
 pytestmark = pytest.mark.long
 

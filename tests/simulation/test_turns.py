@@ -20,8 +20,8 @@ from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.kv_pb2 import TransactRequest
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.transactions.turns import LEASE_S
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.requests.transactions.turns import LEASE_S
 
 pytestmark = pytest.mark.long
 

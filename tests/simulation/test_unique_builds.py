@@ -13,15 +13,15 @@ from ringhold.api.errors import DuplicateValue, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.indexes import build_pace, builder, bulk_claims, claim_collector, free_claims
-from ringhold.node.indexes.bulk_claims import BulkClaims
-from ringhold.node.indexes.service import describe
-from ringhold.node.replication.pending import keys_locked
-from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
-from ringhold.node.statemachine.catalog import decode_copy
-from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
-from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix
-from ringhold.node.transactions.claims import group_of_claim
+from ringhold.node.cluster.replication.pending import keys_locked
+from ringhold.node.control.indexes import build_pace, builder, bulk_claims, claim_collector, free_claims
+from ringhold.node.control.indexes.bulk_claims import BulkClaims
+from ringhold.node.control.indexes.service import describe
+from ringhold.node.requests.transactions.claims import group_of_claim
+from ringhold.node.state.statemachine.backup_commands import REQUEST_BYTES
+from ringhold.node.state.statemachine.catalog import decode_copy
+from ringhold.node.state.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
+from ringhold.node.state.storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 

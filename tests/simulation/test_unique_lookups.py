@@ -14,8 +14,8 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold import RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
-from ringhold.node.indexes.claim_collector import ClaimCollector
-from ringhold.node.transactions.local_claims import ROUNDS_MAX, LocalClaims
+from ringhold.node.control.indexes.claim_collector import ClaimCollector
+from ringhold.node.requests.transactions.local_claims import ROUNDS_MAX, LocalClaims
 
 pytestmark = pytest.mark.long
 

@@ -13,14 +13,14 @@ from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, RingholdError
-from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.directed_pages import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.query.execution import pipeline
-from ringhold.node.query.execution.scatter_gather import ScatterGather
-from ringhold.node.query.execution.unique_values import Draft, PageSettler
+from ringhold.core.language.indexes.selections import require_select
+from ringhold.node.requests.query.execution import pipeline
+from ringhold.node.requests.query.execution.scatter_gather import ScatterGather
+from ringhold.node.requests.query.execution.unique_values import Draft, PageSettler
 from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long

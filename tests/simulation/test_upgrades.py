@@ -12,10 +12,10 @@ from simulation.world.patches import patched
 from simulation.world.seams import method, used_by
 from simulation.world.upgrades import OLD_LEVEL, RAISE, run_upgrade
 
-from ringhold.node.membership.feature_levels import FeatureLevels
-from ringhold.node.rebalance import cluster_upgrade
-from ringhold.node.rebalance.node_admission import NodeAdmission
-from ringhold.node.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.cluster.membership.feature_levels import FeatureLevels
+from ringhold.node.control.rebalance import cluster_upgrade
+from ringhold.node.control.rebalance.node_admission import NodeAdmission
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
 from ringhold.ring.topology import FEATURE_LEVEL
 
 pytestmark = pytest.mark.long

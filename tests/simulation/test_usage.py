@@ -15,7 +15,7 @@ from ringhold.api.client._core.usage import PrefixUsage, prefix_usage_of
 from ringhold.api.errors import AccessDenied, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest
-from ringhold.node.usage import counting, pages, service, tree
+from ringhold.node.requests.usage import counting, pages, service, tree
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long

@@ -19,15 +19,15 @@ from support.call_server import dispatcher_of, plain_caller
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.access import message_of
-from ringhold.api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_KEY
 from ringhold.api.errors import Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
-from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.core.wire.access import message_of
+from ringhold.core.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_KEY
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.requests.transactions.coordinator import Coordinator
 from ringhold.node.server.methods import KV, METHODS, QUERIES
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.transactions.coordinator import Coordinator
+from ringhold.node.state.statemachine.records import RecordStateMachine
 from ringhold.ring.access import Grant, Right, Role, User
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition

@@ -14,8 +14,8 @@ from simulation.world.simulator import Simulator, run_scenario
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import MembershipReply, RaftMessage
 from ringhold.gossip.core.member import MemberUpdate
 from ringhold.node.node import LEADER_WAIT_S_MAX, RunningNode
-from ringhold.node.raft.messages import SNAPSHOT_OFFER
-from ringhold.node.raft.validation import InvalidMessage
+from ringhold.node.state.raft.messages import SNAPSHOT_OFFER
+from ringhold.node.state.raft.validation import InvalidMessage
 
 pytestmark = pytest.mark.long
 

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from itertools import count
 from types import SimpleNamespace
 
-from ringhold.api._internal.wire.stored_rows import HEAD, PLAIN_KIND
 from ringhold.api.backup import DestinationFailed
 from ringhold.api.backup.stores import StoredFile
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.statemachine.journals import Journals, is_kept, tag_of
+from ringhold.core.wire.stored_rows import HEAD, PLAIN_KIND
+from ringhold.node.state.statemachine.journals import Journals, is_kept, tag_of
 from ringhold.ring.hashing import partition_of
 
 PARTITIONS = 2

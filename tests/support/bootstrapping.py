@@ -15,12 +15,12 @@ from support.node_settings import node_settings
 from ringhold.gossip.core.member import Member
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.ports import GossipRequestFailed, RequestHandler
-from ringhold.node.membership.bootstrap import Bootstrap, formation_state
-from ringhold.node.membership.contact_failures import ContactFailures
-from ringhold.node.membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE, FormationState
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.membership.bootstrap import Bootstrap, formation_state
+from ringhold.node.cluster.membership.contact_failures import ContactFailures
+from ringhold.node.cluster.membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE, FormationState
+from ringhold.node.state.own_records.topology_store import TopologyStore
 
 SEEDS = ("a:2", "b:2", "c:2")
 

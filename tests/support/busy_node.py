@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from ringhold import Set
-from ringhold.api._internal.backoff import REFUSALS_KEY
 from ringhold.api.client._core.calls import AttemptFailed, Call, Fail, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.core.wire.backoff import REFUSALS_KEY
+from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.node.server.admission.admission import Admission
 
 from .client_core import header, topology

@@ -7,12 +7,13 @@ from typing import Any, Literal, cast
 
 import grpc
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.status import from_rpc_error
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.base.tls.subject import Subject
 from ringhold.node.process.servers import make_grpc_server
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
@@ -21,7 +22,6 @@ from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.methods import KV, METHODS, Method
-from ringhold.node.tls.subject import Subject
 from ringhold.ring.topology import NO_ACCESS_RULES
 
 from .direct import RawDirect, direct_server

@@ -4,7 +4,6 @@ import random
 from typing import Any
 
 from ringhold import Set
-from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.client._core.batch import BatchCall
 from ringhold.api.client._core.calls import (
     AttemptFailed,
@@ -20,6 +19,7 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.split_batch import SplitBatch
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.core.wire.status import to_operation_error
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL
 

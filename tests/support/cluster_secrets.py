@@ -8,8 +8,8 @@ from ringhold.gossip.authentication import RequestReceiver, RequestSender
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.gossip.http import ClusterGuard, HttpGossipTransport, ReportRefusal, routes
 from ringhold.gossip.ports import RequestHandler
-from ringhold.node.peers.authentication import Authenticator
-from ringhold.node.tls.node_tls import NodeTls
+from ringhold.node.base.tls.node_tls import NodeTls
+from ringhold.node.cluster.peers.authentication import Authenticator
 
 SECRET = b"a secret of 32 or more random bytes as text"
 OTHER_SECRET = SECRET[::-1]

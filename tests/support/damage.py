@@ -1,7 +1,7 @@
 """Damages stored values, as a failing disk does."""
 
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import Engine, WriteBatch
 
 
 def flip_bit(engine: Engine, stored_key: bytes) -> None:

@@ -11,10 +11,10 @@ from math import ceil
 from aiohttp import web
 from google.rpc.status_pb2 import Status
 
-from ringhold.api._internal.wire import frames
-from ringhold.api._internal.wire.status import from_status
 from ringhold.api.limits import MIB, Limits
-from ringhold.node.memory_budget import MemoryBudget
+from ringhold.core.wire import frames
+from ringhold.core.wire.status import from_status
+from ringhold.node.base.memory_budget import MemoryBudget
 from ringhold.node.server.direct.server import DirectServer
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.http_connections import serving_http

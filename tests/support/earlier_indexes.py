@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
 
 
 @contextmanager

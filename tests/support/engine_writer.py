@@ -13,11 +13,11 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from ringhold.api._internal.host.durability import make_directory
-from ringhold.node.storage.engine import Engine, EngineFull, Row, WriteBatch
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.sqlite.settings import SqliteConfig
+from ringhold.core.host.durability import make_directory
+from ringhold.node.state.storage.engine import Engine, EngineFull, Row, WriteBatch
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.sqlite.settings import SqliteConfig
 
 KIB = 1024
 LAST = b"last"

@@ -1,6 +1,6 @@
 """The fake of `Device`, whose free space a test sets."""
 
-from ringhold.node.datadir.disk_space import DiskSpace
+from ringhold.node.state.datadir.disk_space import DiskSpace
 
 
 class FakeDevice:

@@ -14,10 +14,10 @@ from typing import Any, NoReturn
 
 import grpc
 
-from ringhold.api._internal.wire.changes import check_change
-from ringhold.api._internal.wire.status import to_grpc_status, to_operation_error
 from ringhold.api.errors import CLUSTER_ID_KEY, RingholdError, cluster_mismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc, kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.changes import check_change
+from ringhold.core.wire.status import to_grpc_status, to_operation_error
 from ringhold.ring.hashing import key_hash, partition_of
 from ringhold.ring.topology import FEATURE_LEVEL
 

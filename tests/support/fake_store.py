@@ -4,9 +4,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.status import to_operation_error
 from ringhold.ring.hashing import partition_of
 
 WINDOW_MS = 300_000

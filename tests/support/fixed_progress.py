@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
+from ringhold.node.state.storage.synced_position import NO_POSITION, EnginePosition
 
 
 @dataclass(frozen=True, slots=True)

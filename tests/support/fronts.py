@@ -11,10 +11,10 @@ from google.rpc.status_pb2 import Status
 from grpc_status import rpc_status
 
 from ringhold import AsyncClient, Client, ClientConfig
-from ringhold.api._internal.wire import frames
-from ringhold.api._internal.wire.addresses import parse_address
 from ringhold.api.client._transport.channels import now_s
 from ringhold.api.limits import MIB
+from ringhold.core.text.addresses import parse_address
+from ringhold.core.wire import frames
 
 from .direct import request_frame
 from .nodes import NodeProcess, wait_until

@@ -9,10 +9,10 @@ import grpc
 from simulation.checkers.history import History, Page, PageMatch, Query, Read
 
 from ringhold import KeyNotFound, RingholdError, Tls
-from ringhold.api._internal.wire.channels import open_channel
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.channels import open_channel
+from ringhold.core.wire.status import from_rpc_error
 
 TIMEOUT_S = 10.0
 PAGE_LIMIT = 20

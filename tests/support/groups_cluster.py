@@ -15,19 +15,19 @@ from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
 
-from ringhold.node.datadir.disk_space import Reserve
-from ringhold.node.replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
-from ringhold.node.replication.pacer import Job
-from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.progress import TransferLog
-from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.snapshots.throttle import SnapshotThrottle
-from ringhold.node.statemachine.contract import initial_state
-from ringhold.node.statemachine.topology import stage_initial_system_group
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import put_initial_replica
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged, ReplicaStatusChanged, SnapshotOffered
+from ringhold.node.cluster.replication.pacer import Job
+from ringhold.node.cluster.replication.replication import GroupsConfig, NodeProcess, Replication
+from ringhold.node.cluster.snapshots.installer import SnapshotInstaller
+from ringhold.node.cluster.snapshots.progress import TransferLog
+from ringhold.node.cluster.snapshots.source import SnapshotSource
+from ringhold.node.cluster.snapshots.throttle import SnapshotThrottle
+from ringhold.node.state.datadir.disk_space import Reserve
+from ringhold.node.state.statemachine.contract import initial_state
+from ringhold.node.state.statemachine.topology import stage_initial_system_group
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import put_initial_replica
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP
 

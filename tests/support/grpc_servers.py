@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 
 import grpc
 
-from ringhold.api._internal.wire.channels import Options
+from ringhold.core.wire.channels import Options
 from ringhold.node.server.http2.config import Http2Config
 from ringhold.node.server.http2.server import Http2Server
 

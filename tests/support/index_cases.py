@@ -3,8 +3,8 @@
 from contextlib import suppress
 from random import Random
 
-from ringhold.api._internal.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, IndexDefinition
 from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.indexes.index_definitions import FIRST_RULES, SIGNED_RULES, IndexDefinition
 
 FIELDS = (
     *("a", "b", "c") * 3,

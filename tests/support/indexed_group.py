@@ -2,14 +2,14 @@
 
 from collections.abc import Mapping
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import deriver_of
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine.catalog import encode_index_command, entry_of, load_copy
-from ringhold.node.statemachine.derivation import additions_to
-from ringhold.node.statemachine.operations import encode_set, parse_command, wrap_command
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import deriver_of
+from ringhold.core.language.slicing import finished
+from ringhold.node.control.indexes.builder import next_step
+from ringhold.node.state.statemachine.catalog import encode_index_command, entry_of, load_copy
+from ringhold.node.state.statemachine.derivation import additions_to
+from ringhold.node.state.statemachine.operations import encode_set, parse_command, wrap_command
 
 from .planner_cases import entries_of
 from .record_group import GROUP, START_MS, Group

@@ -17,8 +17,8 @@ from functools import partial
 from pathlib import Path
 
 from ringhold import Client
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.datadir.process_directories import member_directories
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.process_directories import member_directories
 
 from .nodes import NodeProcess, run_ringhold, running_nodes, wait_until
 from .ports import are_free, free_ports

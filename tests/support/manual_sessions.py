@@ -22,12 +22,14 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotChunk,
     SnapshotRequest,
 )
-from ringhold.node.peers.exchange import Exchange, ExchangeConfig, Respond
-from ringhold.node.peers.links import Links
-from ringhold.node.peers.packed_calls import PackedOutcome, PackedRow
-from ringhold.node.peers.raft_exchange import RaftExchange, RaftExchangeConfig
-from ringhold.node.peers.sessions import PeerSessions
-from ringhold.node.peers.transport import (
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.exchange import Exchange, ExchangeConfig, Respond
+from ringhold.node.cluster.peers.links import Links
+from ringhold.node.cluster.peers.packed_calls import PackedOutcome, PackedRow
+from ringhold.node.cluster.peers.raft_exchange import RaftExchange, RaftExchangeConfig
+from ringhold.node.cluster.peers.sessions import PeerSessions
+from ringhold.node.cluster.peers.transport import (
     Chunks,
     FrameKind,
     PeerAddress,
@@ -37,8 +39,6 @@ from ringhold.node.peers.transport import (
     SnapshotRefused,
     Unreachable,
 )
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
 
 
 class ManualSession(Generic[FrameKind]):

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import TypeAlias
 
-from ringhold.node.storage.engine import (
+from ringhold.node.state.storage.engine import (
     CompactionSpace,
     EngineFailed,
     EngineStats,
@@ -25,10 +25,10 @@ from ringhold.node.storage.engine import (
     WriteBatch,
     rows_within,
 )
-from ringhold.node.storage.failure import StickyFailure
-from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.prefetch_threads import THREADS
-from ringhold.node.storage.tables import Tables
+from ringhold.node.state.storage.failure import StickyFailure
+from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.prefetch_threads import THREADS
+from ringhold.node.state.storage.tables import Tables
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
 """The values that the keys of a batch had before it."""

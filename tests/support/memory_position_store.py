@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random
 
-from ringhold.node.storage.synced_position import (
+from ringhold.node.state.storage.synced_position import (
     POSITION_SYNC_S,
     SLOT_BYTES,
     EnginePosition,

@@ -7,10 +7,10 @@ from random import Random
 from msgspec import msgpack
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.snapshots import chunks
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.tables import TableFailed, TablePart
+from ringhold.node.cluster.snapshots import chunks
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.tables import TableFailed, TablePart
 
 STALLED_POLLS = 30
 

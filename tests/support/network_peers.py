@@ -25,17 +25,17 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotRequest,
 )
 from ringhold.gossip.cluster_secrets import NotAuthenticated
-from ringhold.node.own_records.reported_positions import ReportedPositions
-from ringhold.node.peers.authentication import Authenticator
-from ringhold.node.peers.dial_log import DialLog
-from ringhold.node.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
-from ringhold.node.peers.network_transport import NetworkTransport
-from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.raft_websocket import KIND_PARAMETER, RAFT_PATH
-from ringhold.node.peers.streams import NoHello
-from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.synced_position import NO_POSITION, EnginePosition
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.authentication import Authenticator
+from ringhold.node.cluster.peers.dial_log import DialLog
+from ringhold.node.cluster.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
+from ringhold.node.cluster.peers.network_transport import NetworkTransport
+from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer
+from ringhold.node.cluster.peers.raft_websocket import KIND_PARAMETER, RAFT_PATH
+from ringhold.node.cluster.peers.streams import NoHello
+from ringhold.node.cluster.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
+from ringhold.node.state.own_records.reported_positions import ReportedPositions
+from ringhold.node.state.storage.synced_position import NO_POSITION, EnginePosition
 from ringhold.ring.topology import FEATURE_LEVEL
 
 Kind = type[Frame] | type[RaftFrame] | type[Heartbeat]

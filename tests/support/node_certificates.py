@@ -6,9 +6,9 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from ringhold.node.tls.creation import CertificateAuthority, create_authority, new_certificate
-from ringhold.node.tls.credentials import TlsFiles, current_time
-from ringhold.node.tls.node_tls import NodeTls
+from ringhold.node.base.tls.creation import CertificateAuthority, create_authority, new_certificate
+from ringhold.node.base.tls.credentials import TlsFiles, current_time
+from ringhold.node.base.tls.node_tls import NodeTls
 
 CLUSTER = "ringhold"
 

@@ -18,7 +18,7 @@ from urllib.error import HTTPError, URLError
 
 from ringhold import Client, Tls
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret, read_cluster_secrets
+from ringhold.node.state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret, read_cluster_secrets
 
 from .forked_processes import ForkedProcess
 from .polling import PAUSE_S, wait_for_progress

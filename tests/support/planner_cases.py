@@ -8,10 +8,10 @@ from typing import Any
 
 from model import filters
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_definitions import POSITION_RULES, IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable, check_defaults
 from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_definitions import POSITION_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable, check_defaults
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
 TIMES = ("2026-03-28T23:30:00Z", "2026-03-29T01:00:00+02:00", "2026-03-29T00:00:00Z", "2026-03-30T12:00:00-11:00")

@@ -1,6 +1,6 @@
 """The disk of one replica. A crash keeps all synced writes, and a prefix of the later ones.
 
-A restarted replica reads it with the product's own recovery (node/replication/raft_storage.py).
+A restarted replica reads it with the product's own recovery (node/cluster/replication/raft_storage.py).
 """
 
 from collections.abc import Callable, Iterable
@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, cast
 from xxhash import xxh3_64_intdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.log import Entry
-from ringhold.node.raft.states import RecoveredReplica, SnapshotMetadata, Writes
-from ringhold.node.replication.raft_storage import load_replica
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.replica_records import HEALTHY, INSTALLING
+from ringhold.node.cluster.replication.raft_storage import load_replica
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.log import Entry
+from ringhold.node.state.raft.states import RecoveredReplica, SnapshotMetadata, Writes
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.replica_records import HEALTHY, INSTALLING
 
 if TYPE_CHECKING:
-    from ringhold.node.storage.engine import Engine
+    from ringhold.node.state.storage.engine import Engine
 
 Batch = Callable[["StoredReplica"], None]
 

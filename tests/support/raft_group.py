@@ -16,12 +16,12 @@ from support.raft_replica import initial_configuration
 from support.raft_safety import SafetyChecker
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.configuration import Configuration, VoterChange
-from ringhold.node.raft.messages import GONE, Outbound
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.retention import LogRoom, Retention
-from ringhold.node.raft.states import LogBounds, Ready, ReplicaConfig, Writes
-from ringhold.node.raft.support import HEARTBEAT_INTERVAL_S, RESTART_HOLD_S
+from ringhold.node.state.raft.configuration import Configuration, VoterChange
+from ringhold.node.state.raft.messages import GONE, Outbound
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.retention import LogRoom, Retention
+from ringhold.node.state.raft.states import LogBounds, Ready, ReplicaConfig, Writes
+from ringhold.node.state.raft.support import HEARTBEAT_INTERVAL_S, RESTART_HOLD_S
 
 TICK_INTERVAL_S = 0.07
 WRITE_DELAY_S = 0.001
@@ -280,7 +280,7 @@ class RaftGroup:
             sent_after = node.support.heartbeat_sent_at(source, last_received)
             self.carry_out(node, replica.step(source, message, self.now(node), sent_after))
 
-    # What node/replication does
+    # What node/cluster/replication does
 
     def _tick_replica(self, node: Node) -> None:
         if node.running_replica is not None:

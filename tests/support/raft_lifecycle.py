@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 from support.raft_disk import Disk, Snapshot, StoredReplica, install_batch, invalidate_rows_batch
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER, Outbound
-from ringhold.node.raft.replica import Replica
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER, Outbound
+from ringhold.node.state.raft.replica import Replica
 
 if TYPE_CHECKING:
     from support.raft_group import RaftGroup

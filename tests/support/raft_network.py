@@ -12,9 +12,9 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     SnapshotChunk,
     SnapshotRequest,
 )
-from ringhold.node.peers.raft_exchange import RaftReceiver
-from ringhold.node.peers.transport import Chunks, SessionEnded, SnapshotServer
-from ringhold.node.raft.validation import InvalidMessage
+from ringhold.node.cluster.peers.raft_exchange import RaftReceiver
+from ringhold.node.cluster.peers.transport import Chunks, SessionEnded, SnapshotServer
+from ringhold.node.state.raft.validation import InvalidMessage
 
 LATENCY_S = 0.0005
 

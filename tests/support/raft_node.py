@@ -4,9 +4,9 @@ from dataclasses import dataclass, field
 
 from support.raft_disk import Disk
 
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.support import Support
-from ringhold.node.replication.heartbeats import Heartbeats
+from ringhold.node.cluster.replication.heartbeats import Heartbeats
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.support import Support
 
 
 @dataclass(eq=False)

@@ -7,9 +7,9 @@ from typing import Any
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.log import Entry, EntryUnavailable, Log, new_entry
-from ringhold.node.raft.messages import (
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.log import Entry, EntryUnavailable, Log, new_entry
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     PRE_VOTE_RESPONSE,
@@ -17,9 +17,9 @@ from ringhold.node.raft.messages import (
     VOTE_RESPONSE,
     Outbound,
 )
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.states import LogBounds, Ready, RecoveredReplica, ReplicaConfig, Writes
-from ringhold.node.raft.support import Support
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.states import LogBounds, Ready, RecoveredReplica, ReplicaConfig, Writes
+from ringhold.node.state.raft.support import Support
 
 
 def initial_configuration(node_ids: Sequence[str]) -> Configuration:

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 
 from support.raft_disk import Snapshot, rows_after
 
-from ringhold.node.raft.log import Entry
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.states import Writes
+from ringhold.node.state.raft.log import Entry
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.states import Writes
 
 if TYPE_CHECKING:
     from support.raft_group import RaftGroup

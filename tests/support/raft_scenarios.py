@@ -1,4 +1,4 @@
-"""Runs the scenarios of Raft in tests/unit/raft/scenarios, in the manner of etcd's `raft/testdata`.
+"""Runs the scenarios of Raft in tests/unit/node/state/raft/scenarios, in the manner of etcd's `raft/testdata`.
 
 A file consists of paragraphs. One with a line `----` has commands above it and their output below it. Others are
 comments. The README next to the files explains the commands.

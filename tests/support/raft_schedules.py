@@ -6,8 +6,8 @@ from collections.abc import Callable, Sequence
 from support.raft_group import RaftGroup
 from support.raft_node import Node
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
-from ringhold.node.raft.states import LogBounds
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
+from ringhold.node.state.raft.states import LogBounds
 
 FAULTS_S = 3.0
 REQUEST_S_MAX = 8.0

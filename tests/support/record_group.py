@@ -1,11 +1,11 @@
 """The state machine of one group of records over a dict, for tests of single commands."""
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.dedupe import DEDUPE_BYTES_MAX, MINUTE_MS
-from ringhold.node.statemachine.encoding import Outcome, StoredRecord, decode_outcome, decode_row
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine.dedupe import DEDUPE_BYTES_MAX, MINUTE_MS
+from ringhold.node.state.statemachine.encoding import Outcome, StoredRecord, decode_outcome, decode_row
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Kind
 
 from .rows import DictEngine, apply, command_of
 

@@ -1,8 +1,8 @@
 """Index steps without shortcuts: every entry of a row is decoded, as in release 0.4.0."""
 
-from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
-from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, SIZE_BYTES, decode_row, split_indexes
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES, SIZE_BYTES, decode_row, split_indexes
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
 
 
 def replace_derived(content: bytes, name: bytes, entries: bytes) -> bytes:

@@ -14,7 +14,7 @@ import pytest
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 UNPACKED = REPOSITORY / "build" / "releases"
-PRODUCT = ["__init__.py", "__main__.py", "api", "gossip", "integrations", "node", "ring", "testing", "py.typed"]
+PRODUCT = ["__init__.py", "__main__.py", "api", "core", "gossip", "integrations", "node", "ring", "testing", "py.typed"]
 
 
 @dataclass(frozen=True)

@@ -16,8 +16,8 @@ from multidict import CIMultiDict
 from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.indexes.service import IndexService
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.control.indexes.service import IndexService
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.http_connections import serving_http
 from ringhold.node.server.methods import Backends, handlers_of

@@ -2,26 +2,26 @@
 
 from collections.abc import Sequence
 
-from ringhold.api._internal.slicing import Result, Sliced, finished
-from ringhold.api._internal.wire.merge import NodeMatches
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.reading.queries import query_in_slices
-from ringhold.node.runtime.slices import Slice
-from ringhold.node.statemachine.contract import StateMachine
-from ringhold.node.statemachine.operations import (
+from ringhold.core.language.slicing import Result, Sliced, finished
+from ringhold.core.wire.merge import NodeMatches
+from ringhold.node.base.runtime.slices import Slice
+from ringhold.node.state.reading.queries import query_in_slices
+from ringhold.node.state.statemachine.contract import StateMachine
+from ringhold.node.state.statemachine.operations import (
     Command,
     Condition,
     encode_delete,
     encode_increment,
     encode_set,
 )
-from ringhold.node.statemachine.query_spec import (
+from ringhold.node.state.statemachine.query_spec import (
     QuerySpec,
 )
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import KeyRange, Row, WriteBatch, rows_within
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import KeyRange, Row, WriteBatch, rows_within
 
 
 class DictEngine:

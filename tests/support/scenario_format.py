@@ -1,4 +1,4 @@
-"""How the scenarios in tests/unit/raft/scenarios print entries, members and messages."""
+"""How the scenarios in tests/unit/node/state/raft/scenarios print entries, members and messages."""
 
 from collections.abc import Sequence
 from itertools import groupby
@@ -6,7 +6,7 @@ from itertools import groupby
 from ringhold.api.proto.ringhold.internal.v1 import peer_pb2 as peer
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.raft.configuration import Configuration
+from ringhold.node.state.raft.configuration import Configuration
 
 
 def describe_log(terms: Sequence[tuple[int, int]]) -> str:

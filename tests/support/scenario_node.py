@@ -1,7 +1,7 @@
-"""A node for the scenarios in tests/unit/raft/scenarios: one replica, its disk, and its support for other nodes.
+"""A node for the Raft scenarios: one replica, its disk, and its support for other nodes.
 
-All that scenarios know of the interface of node/raft is in this file. The node does nothing by itself. Each method is
-one step, and reports what changed.
+All that scenarios know of the interface of node/state/raft is in this file. The node does nothing by itself. Each
+method is one step, and reports what changed.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,12 +21,12 @@ from support.scenario_format import describe_entries, describe_log, describe_mem
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
-from ringhold.node.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.states import Ready, Writes
-from ringhold.node.raft.support import RESTART_HOLD_S, Support
-from ringhold.node.replication.heartbeats import Heartbeats
+from ringhold.node.cluster.replication.heartbeats import Heartbeats
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
+from ringhold.node.state.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.states import Ready, Writes
+from ringhold.node.state.raft.support import RESTART_HOLD_S, Support
 
 WEIGHT_MAX = 100
 BYTES_MAX = 1 << 20

@@ -2,8 +2,8 @@
 
 from simulation.world.machines import Machine
 
-from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
-from ringhold.node.runtime.event_loop import idle_s
+from ringhold.node.base.runtime.event_loop import idle_s
+from ringhold.node.cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.server.admission.admission import Admission
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
 from ringhold.node.server.metrics.call_counters import CallCounters

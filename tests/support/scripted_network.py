@@ -5,12 +5,12 @@ import random
 
 import grpc
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived, SendRequest, Sleep, SleepEnded
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ringhold.core.wire.status import from_rpc_error
 
 from .client_core import error
 

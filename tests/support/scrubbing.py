@@ -1,9 +1,9 @@
 """The checks of a scrub on one replica, without its throttle and its repairs."""
 
-from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.steps import CheckContext
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.storage.engine import Engine
+from ringhold.node.cluster.scrub.group_checks import check_group
+from ringhold.node.cluster.scrub.steps import CheckContext
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.state.storage.engine import Engine
 
 
 def steps_of(check, engine: Engine, *arguments, now=lambda: 0.0):

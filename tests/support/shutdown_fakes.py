@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 
 from ringhold.api.errors import RingholdError
-from ringhold.node.shutdown.policy import StopAction, StopActionUnknown
+from ringhold.node.base.shutdown.policy import StopAction, StopActionUnknown
 
 
 @dataclass

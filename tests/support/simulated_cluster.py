@@ -19,8 +19,8 @@ from support.virtual_time import eventually
 
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.node import RunningNode
+from ringhold.node.state.datadir.disk_space import DiskSpace
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, group_of_partition
 

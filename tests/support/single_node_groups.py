@@ -11,16 +11,16 @@ from support.rows import command_of
 from support.virtual_time import end_tasks, eventually
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.replication.pending import Applied
-from ringhold.node.replication.proposals import Origin
-from ringhold.node.replication.replication import GroupsConfig, NodeProcess, Replication
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.statemachine.contract import initial_state, load_state
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.replica_records import hosted_groups, put_initial_replica
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.cluster.replication.proposals import Origin
+from ringhold.node.cluster.replication.replication import GroupsConfig, NodeProcess, Replication
+from ringhold.node.state.statemachine.contract import initial_state, load_state
+from ringhold.node.state.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.replica_records import hosted_groups, put_initial_replica
 
 
 def open_groups(

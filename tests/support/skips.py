@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.node.storage.opening import has_rocksdb_wheel
+from ringhold.node.state.storage.opening import has_rocksdb_wheel
 
 from .missing_rocksdb import NO_ROCKSDB
 

@@ -19,22 +19,22 @@ from support.virtual_time import eventually
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ReadRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.gateway import Gateway, GatewayHost
-from ringhold.node.peers.exchange import Exchange, RequestLost, RequestNotSent
-from ringhold.node.peers.packed_calls import unpacked_command
-from ringhold.node.query.leader.local_query import LocalQueries
-from ringhold.node.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
-from ringhold.node.replication.groups import Groups
-from ringhold.node.replication.replication import NodeProcess, Replication
-from ringhold.node.router.leader_cache import LeaderCache
-from ringhold.node.router.peer_service import PeerService, at_once, in_task
-from ringhold.node.router.retries import RetryConfig
-from ringhold.node.router.router import Router
-from ringhold.node.runtime.clock import Clock, LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import hosted_groups
+from ringhold.node.base.runtime.clock import Clock, LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ringhold.node.cluster.peers.packed_calls import unpacked_command
+from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged, TransactionsPending
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.replication import NodeProcess, Replication
+from ringhold.node.requests.gateway.gateway import Gateway, GatewayHost
+from ringhold.node.requests.query.leader.local_query import LocalQueries
+from ringhold.node.requests.router.leader_cache import LeaderCache
+from ringhold.node.requests.router.peer_service import PeerService, at_once, in_task
+from ringhold.node.requests.router.retries import RetryConfig
+from ringhold.node.requests.router.router import Router
+from ringhold.node.state.statemachine.initial_replicas import stage_initial_replicas
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import hosted_groups
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition

@@ -5,14 +5,14 @@ import sys
 from hashlib import sha256
 from pathlib import Path
 
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, IndexStep, LogEntry
-from ringhold.node.indexes.build_quotas import BuildRoom
-from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine.catalog import load_copy
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.core.language.slicing import finished
+from ringhold.node.control.indexes.build_quotas import BuildRoom
+from ringhold.node.control.indexes.builder import next_step
+from ringhold.node.state.statemachine.catalog import load_copy
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.topology import Quota
 
 if __name__ == "__main__":  # under the release, which runs without this directory on its path

@@ -7,15 +7,15 @@ from support.ring_nodes import node_record
 from support.rows import command_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
-from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sequenced import SequencedEngine
-from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition, PositionFile, write_position_file
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
+from ringhold.node.state.statemachine.initial_replicas import stage_initial_replicas
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.sequenced import SequencedEngine
+from ringhold.node.state.storage.synced_position import POSITION_FILE, EnginePosition, PositionFile, write_position_file
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -1,6 +1,6 @@
 """What only tests need to know of the keys in an engine."""
 
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.storage.keyspace import Kind
 
 GROUP_MAX = 0xFFFF_FFFF
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 from support.ring_nodes import node_record
 
-from ringhold.node.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.control.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 
 OLD, NEW = "old-id", "new-id"

@@ -3,8 +3,8 @@
 from contextlib import closing
 from random import Random
 
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import Kind, kind_range, row_key
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.keyspace import Kind, kind_range, row_key
 
 ROWS = kind_range(Kind.ROW, 1)
 

@@ -11,9 +11,9 @@ from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupState, IndexCommand
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.catalog import encode_index_command
-from ringhold.node.statemachine.operations import parse_command
-from ringhold.node.transactions.coordinator import Coordinator
+from ringhold.node.requests.transactions.coordinator import Coordinator
+from ringhold.node.state.statemachine.catalog import encode_index_command
+from ringhold.node.state.statemachine.operations import parse_command
 from ringhold.ring.topology import group_of_partition
 
 

@@ -11,7 +11,6 @@ from urllib.request import Request, urlopen
 import grpc
 
 from ringhold import CompareField, Conflict
-from ringhold.api._internal.filters.parsing import filter_text
 from ringhold.api.proto.ringhold.v1 import (
     indexes_pb2,
     indexes_pb2_grpc,
@@ -20,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import (
     queries_pb2,
     queries_pb2_grpc,
 )
+from ringhold.core.language.filters.parsing import filter_text
 
 TIMEOUT_S = 60
 

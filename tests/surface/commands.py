@@ -7,8 +7,8 @@ from pathlib import Path
 
 import typer.main
 
-from ringhold.api.cli.errors import CommandFailed, ExitCode
 from ringhold.api.limits import Limits
+from ringhold.api.views.errors import CommandFailed, ExitCode
 from ringhold.node.cli.root import PROGRAM
 from ringhold.node.cli.settings import given_settings, settings_in_environment
 from ringhold.node.config import NodeConfig

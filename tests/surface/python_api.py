@@ -81,7 +81,7 @@ def class_surface(name, kind):
         members |= set(OWN_ATTRIBUTE.findall("".join(sources)))
     if issubclass(kind, Exception):
         members |= {f"is:{base}" for base in base_names(kind) - {name}}
-    is_of_library = not kind.__module__.startswith(("ringhold.api.client", "ringhold.api._internal"))
+    is_of_library = not kind.__module__.startswith(("ringhold.api.client", "ringhold.core"))
     has_constructor = is_of_library and any("__init__" in vars(base) for base in own)
     if dataclasses.is_dataclass(kind) or issubclass(kind, Exception) or name.endswith("Client") or has_constructor:
         surface[f"call {name}"] = parameter_words(kind.__init__, skipped=1)  # programs create no other objects

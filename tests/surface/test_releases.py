@@ -11,7 +11,6 @@ from surface import commands, contracts, facts, outputs, python_api, tuples
 import ringhold
 from ringhold.api import errors
 from ringhold.api.backup import RestoreCounts
-from ringhold.api.cli.errors import ExitCode
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
     aggregates_pb2,
@@ -24,6 +23,7 @@ from ringhold.api.proto.ringhold.v1 import (
     turns_pb2,
     usage_pb2,
 )
+from ringhold.api.views.errors import ExitCode
 
 PACKAGE = Path(ringhold.__file__).parent
 TEXT = facts.RECORDING.read_text()

@@ -8,7 +8,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ....ring.hashing import partition_of
+from ringhold.ring.hashing import partition_of
+
 from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged

@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ....ring.access import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
+from ringhold.ring.access import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
+
 from ...client import AccessList, Client, TokenDescription
 from ..creating import now_ms
 from .modes import CopiedAccess

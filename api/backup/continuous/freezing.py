@@ -2,7 +2,8 @@
 
 import time
 
-from ..._internal.wire.access import rules_message
+from ringhold.core.wire.access import rules_message
+
 from ...client import Client
 from ...client._core.access import access_list_of
 from ...errors import RingholdError

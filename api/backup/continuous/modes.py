@@ -12,8 +12,9 @@ from typing import Annotated, Self
 import msgspec
 from msgspec.structs import replace
 
-from ..._internal.restore_positions import TtlMode
-from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.restore_positions import TtlMode
+
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ..._internal.backoff import longest_pause_s
+from ringhold.core.wire.backoff import longest_pause_s
 
 BEHIND_MS_MAX = 500
 """A clock that is further behind the times of the restore points gets a warning."""

@@ -10,7 +10,8 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ....ring.hashing import check_partition_count
+from ringhold.ring.hashing import check_partition_count
+
 from ..contents import (
     CHUNK_DECODER,
     POINT_FILE,

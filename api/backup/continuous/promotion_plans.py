@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, NamedTuple
 
-from ..._internal.restore_positions import POSITION_KEY, POSITION_PREFIX, position_in
+from ringhold.core.wire.restore_positions import POSITION_KEY, POSITION_PREFIX, position_in
+
 from ...client import Client
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import ArchivedRecord

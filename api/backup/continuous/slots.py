@@ -4,7 +4,8 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from ..._internal.wire.slots import SLOT_CHARACTERS_MAX, SLOT_RULE, UNNAMED_SLOT, is_slot_name
+from ringhold.core.wire.slots import SLOT_CHARACTERS_MAX, SLOT_RULE, UNNAMED_SLOT, is_slot_name
+
 from ...client import Client
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions

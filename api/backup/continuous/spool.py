@@ -9,7 +9,8 @@ from threading import Lock
 
 import msgspec
 
-from ....ring.hashing import partition_of
+from ringhold.ring.hashing import partition_of
+
 from ...limits import MIB
 from ..contents import RECORD_ENCODER, ArchivedRecord
 from ..encryption import KEY_BYTES, BackupCipher

@@ -21,8 +21,9 @@ from typing import TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from ....ring.hashing import partition_of
-from ..._internal.wire.changes import OPERATIONS_MAX
+from ringhold.core.wire.changes import OPERATIONS_MAX
+from ringhold.ring.hashing import partition_of
+
 from ...client import Client
 from ...client._core.present_records import VERSIONS_AHEAD
 from ...errors import ChangeRefused, InvalidRequest, Reason, error_for, format_key

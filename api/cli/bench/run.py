@@ -8,7 +8,7 @@ from random import Random
 
 from ...client import AsyncClient, Client
 from ...errors import RingholdError
-from ..errors import AbortCode, CommandFailed, error_message, exit_code_of, print_note, shell_quote
+from ...views.errors import AbortCode, CommandFailed, error_message, exit_code_of, print_note, shell_quote
 from ..options import ClientOptions
 from .measurement import BenchPace, BenchResult, measure
 from .workloads import BenchRecords, Workload, WorkloadDriver

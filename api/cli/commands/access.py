@@ -2,7 +2,6 @@
 
 import io
 import os
-import re
 import stat
 import sys
 import time
@@ -10,24 +9,25 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Annotated
 
-from ..._internal.durations import parse_duration
-from ..._internal.host.system import set_mode
-from ..._internal.keys import WILDCARD_ENDS
-from ..._internal.listing import count_text
-from ..._internal.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
+from ringhold.core.host.system import set_mode
+from ringhold.core.text.durations import parse_duration
+from ringhold.core.text.listing import count_text
+from ringhold.core.wire.own_tokens import OWN_TOKEN, OWN_TOKEN_RULE
+
+from ...views.access import identity_view, roles_view, token_view, tokens_view, users_view
+from ...views.errors import CommandFailed, UsageError, print_error
+from ...views.grants import parse_grants
+from ...views.output import number_view
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, UsageError, print_error
-from ..options import ClientOptions, as_bytes, edited_text, read_input
-from ..output import number_view
-from ..views.access import identity_view, roles_view, token_view, tokens_view, users_view
+from ..options import ClientOptions, edited_text, read_input
 from .records import confirm_or_fail
 
 if TYPE_CHECKING:
-    from ....ring.access import AccessOperation
-    from ...client import AccessChange, AccessList, Client, Grant
+    from ringhold.ring.access import AccessOperation
+
+    from ...client import AccessChange, AccessList, Client
 
 NEW_SECRET_COMMAND = "`openssl rand -hex 32`"  # noqa: S105
-GRANTS_NOTATION = "separate grants only by spaces, each with one prefix, as in read,write:a/ read:b/"
 
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
@@ -168,7 +168,7 @@ def set_role(
     Without a prefix, they apply to all keys or indexes. The other permissions are cluster.view, cluster.change,
     metrics, backup and admin.
     """
-    from ....ring.access import InvalidAccessRules, Role
+    from ringhold.ring.access import InvalidAccessRules, Role
 
     parsed = tuple(grant for text in grants for grant in parse_grants(text))
     try:
@@ -265,7 +265,7 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
     Nodes accept both: a change must be repeatable, and applications may revoke the last token on purpose.
     """
-    from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
+    from ringhold.ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 
     access = client.admin.list_access()
     match operation:
@@ -286,7 +286,7 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
 def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
     """Whether an unexpired token has the `admin` permission before the operation, and none after it."""
-    from ....ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
+    from ringhold.ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
 
     def has_admin_token(rules: AccessRules) -> bool:
         permissions = rules.permissions()
@@ -310,37 +310,3 @@ def show_token(options: ClientOptions, what: str, token: str) -> None:
     except OSError as error:  # the token exists, and can't be shown again
         print_error(f"warning: others may be able to read the file with the token: {error.strerror}")
     options.show(token_view(what, token))
-
-
-def parse_grants(text: str) -> "list[Grant]":
-    """The grants of an argument. Raises UsageError.
-
-    >>> [(grant.right.value, grant.prefix) for grant in parse_grants("read,write:orders/")]
-    [('read', b'orders/'), ('write', b'orders/')]
-    """
-    from ....ring.access import Grant, InvalidAccessRules, Right
-
-    names, colon, prefix = text.partition(":")
-    if colon and not prefix:  # as after `read:$PREFIX` with an unset variable
-        raise UsageError(f"{text!r} has an empty prefix; to grant all keys or indexes, write {names!r}")
-    if mistake := why_no_prefix(prefix):
-        literal = "If keys do begin like that, pass a `Role` with that `Grant` to `admin.change_access` in Python"
-        raise UsageError(f"{text!r} would grant the prefix {prefix!r}: {mistake}. {literal}")
-    if names.endswith(",") and not colon:
-        raise UsageError(f"{text!r} ends with a comma: {GRANTS_NOTATION}")
-    try:
-        return [Grant(Right(name), as_bytes(prefix)) for name in names.split(",")]
-    except InvalidAccessRules as error:
-        raise UsageError(f"{text!r}: {error}") from error
-    except ValueError as error:
-        raise UsageError(f"{text!r} has an unknown permission; choose from {', '.join(Right)}") from error
-
-
-def why_no_prefix(prefix: str) -> str:
-    """The advice for a prefix that is meant as a list or a pattern, and so would match none of its keys. Else empty."""
-    from ....ring.access import Right
-
-    rights = "|".join(map(re.escape, Right))
-    if re.search(rf"[,;]\s*$|[/:][,;]|[,;\s](?:{rights})(?:[:,\s]|$)", prefix):
-        return GRANTS_NOTATION
-    return "a prefix is not a pattern, so omit the wildcard at its end" if prefix.endswith(WILDCARD_ENDS) else ""

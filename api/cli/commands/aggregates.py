@@ -2,11 +2,12 @@
 
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
-from ..._internal.listing import count_text
+from ringhold.core.text.listing import count_text
+
+from ...views.errors import print_note
+from ...views.output import OutputFormat, report_cut_table, show_table, write_stdout
 from ..declarations import Commands, argument, option
-from ..errors import print_note
 from ..options import ClientOptions
-from ..output import OutputFormat, report_cut_table, show_table, write_stdout
 from ..parsers import CsvCommand
 from .planned_queries import Bom, KeyOptions, check_bom
 from .records import PANEL
@@ -58,7 +59,13 @@ def aggregate_records(
 
     Results are exact. For a number that is stored as a string, write `total:number`. `-o csv` prints one row per group.
     """
-    from ..views.aggregates import TABLE_ROWS_MAX, aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
+    from ...views.aggregates import (
+        TABLE_ROWS_MAX,
+        aggregate_json,
+        aggregate_plain,
+        aggregate_table,
+        write_aggregate_csv,
+    )
 
     check_bom(bom, options.output)
     with options.connect() as client:

@@ -9,13 +9,14 @@ from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
-from ..._internal.durations import parse_duration
+from ringhold.core.text.durations import parse_duration
+
+from ...views import backups as views
+from ...views.errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
+from ...views.output import OutputFormat, show, size_text
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, Output, as_bytes
-from ..output import OutputFormat, show, size_text
 from ..process import unmasked_interrupts
-from ..views import backups as views
 from .records import confirm_or_fail
 
 if TYPE_CHECKING:

@@ -7,10 +7,11 @@ from typing import Annotated
 
 import typer
 
-from ..._internal.durations import parse_duration
+from ringhold.core.text.durations import parse_duration
+
 from ...limits import MIB
+from ...views.errors import AbortCode, ExitCode, UsageError
 from ..declarations import Commands, argument, option
-from ..errors import AbortCode, ExitCode, UsageError
 from ..options import ClientOptions, as_bytes
 from ..process import deferred_interrupt
 
@@ -92,8 +93,8 @@ def run_bench(
 
     from ..bench.measurement import BenchPace
     from ..bench.run import StopEvent, deleted_afterwards, load_and_measure
+    from ..bench.view import bench_view
     from ..bench.workloads import WORKLOADS, BenchRecords
-    from ..views.bench import bench_view
 
     pace = BenchPace(
         concurrency=concurrency or (OPEN_LOOP_CONCURRENCY if rate else CLOSED_LOOP_CONCURRENCY),

@@ -9,13 +9,14 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Annotated, NamedTuple
 
+from ringhold.core.text.listing import count_text
+
 from ... import bulk
-from ..._internal.listing import count_text
 from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
+from ...views.errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
+from ...views.output import number_view, size_text
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, as_bytes, open_input
-from ..output import number_view, size_text
 from ..process import deferred_interrupt
 from .records import PANEL, KeySelection
 

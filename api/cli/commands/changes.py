@@ -4,17 +4,18 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..._internal.durations import parse_duration
-from ..._internal.escaping import escaped
-from ..._internal.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level
+from ringhold.core.text.durations import parse_duration
+from ringhold.core.text.escaping import escaped
+from ringhold.core.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level
+
 from ...errors import InvalidRequest
+from ...views.changes import change_view, plan_view, upgrade_view
+from ...views.cluster import SETTINGS, settings_view
+from ...views.errors import UsageError
+from ...views.output import OutputFormat
 from ..declarations import Commands, argument, option
-from ..errors import UsageError
 from ..options import ClientOptions
-from ..output import OutputFormat
 from ..status_polling import wait_until_removed
-from ..views.changes import change_view, plan_view, upgrade_view
-from ..views.cluster import SETTINGS, settings_view
 from .usage import parse_size
 
 if TYPE_CHECKING:
@@ -83,7 +84,7 @@ def remove_node(
     Its replicas are rebuilt on other nodes. The command is rejected until the other nodes agree that it is dead, and if
     a partition could never regain a majority without it.
     """
-    from ..._internal.wire.changes import check_node_name
+    from ringhold.core.wire.changes import check_node_name
 
     check_node_name(name)
     if not force:

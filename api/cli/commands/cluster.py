@@ -5,16 +5,17 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..._internal.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level, level_too_low
+from ringhold.core.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level, level_too_low
+
 from ...errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported
+from ...views.cluster import explanation_view, ring_view, status_view
+from ...views.errors import UsageError, error_message, print_note
+from ...views.health import health_view, unknown_health_view
 from ..declarations import Commands, argument, option
 from ..endpoints import UnusableEndpoints
-from ..errors import UsageError, error_message, print_note
 from ..options import ClientOptions, as_bytes
 from ..parsers import seconds_parser
 from ..status_polling import watch as watch_cluster
-from ..views.cluster import explanation_view, ring_view, status_view
-from ..views.health import health_view, unknown_health_view
 
 if TYPE_CHECKING:
     from ...client import ClusterStatus

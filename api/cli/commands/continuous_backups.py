@@ -4,12 +4,13 @@ from typing import Annotated, NamedTuple
 
 import typer
 
-from ..._internal.durations import parse_duration
-from ..._internal.wire.slots import UNNAMED_SLOT
+from ringhold.core.text.durations import parse_duration
+from ringhold.core.wire.slots import UNNAMED_SLOT
+
+from ...views import restore_points as views
+from ...views.errors import ExitCode, UsageError
 from ..declarations import argument, option
-from ..errors import ExitCode, UsageError
 from ..options import ClientOptions
-from ..views import restore_points as views
 from .backups import (
     Destination,
     KeyFile,

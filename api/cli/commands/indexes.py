@@ -6,13 +6,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
-from ..._internal.listing import count_text
+from ringhold.core.text.listing import count_text
+
 from ...errors import RingholdError
+from ...views.errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
+from ...views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
 from ..index_hints import note_empty_build, note_unknown_fields
 from ..options import ClientOptions, as_bytes, without_wildcard
-from ..views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
 from .records import PANEL, confirm_or_fail
 
 if TYPE_CHECKING:

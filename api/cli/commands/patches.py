@@ -5,20 +5,22 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
-from ..._internal.durations import NEVER, parse_ttl
-from ..._internal.listing import count_text
+from ringhold.core.text.durations import NEVER, parse_ttl
+from ringhold.core.text.listing import count_text
+
 from ...errors import PartlyPatched
+from ...views.errors import CommandFailed, ExitCode, UsageError, print_note
+from ...views.output import OutputView, number_view, printable
+from ...views.records import record_view
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError, print_note
 from ..options import ClientOptions, as_bytes, read_input
-from ..output import OutputView, number_view, printable
 from ..parsers import RecordCommand
-from ..views.records import record_view
 from .planned_queries import KeyOptions
 from .records import PANEL, Key, Ttl, WriteConditions, confirm_or_fail
 
 if TYPE_CHECKING:
-    from ..._internal.documents.edit_arguments import JsonText
+    from ringhold.core.language.documents.edit_arguments import JsonText
+
     from ...client import Client, PatchProgress
 
 app = Commands(PANEL)
@@ -223,7 +225,7 @@ def with_edits(arguments: dict[str, Any], edits: EditFlags) -> dict[str, Any]:
 
 def paths_and_json(flag: str, words: Iterable[str]) -> Iterator[tuple[str, "JsonText"]]:
     """Split each PATH=JSON at its first `=`. Raises UsageError."""
-    from ..._internal.documents.edit_arguments import JsonText  # here, because the help needs no client
+    from ringhold.core.language.documents.edit_arguments import JsonText  # here, because the help needs no client
 
     for word in words:
         path, _, text = word.partition("=")

@@ -3,13 +3,14 @@
 import os
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
-from ..._internal.listing import count_text
+from ringhold.core.text.listing import count_text
+
+from ...views.errors import UsageError
+from ...views.output import OutputFormat, number_view
+from ...views.records import guarded_view, query_explanation_view, scan_view
 from ..declarations import Commands, argument, option
-from ..errors import UsageError
 from ..options import ClientOptions
-from ..output import OutputFormat, number_view
 from ..parsers import CsvCommand
-from ..views.records import guarded_view, query_explanation_view, scan_view
 from .queries import Limit, PageToken, Paging, note_pages, show_results
 from .records import PANEL, KeyPrefix, Stale, consistency_of, is_deletion_confirmed
 
@@ -155,7 +156,7 @@ def show_records(output: OutputFormat, results: "Query[Any]", shown: QueryOutput
     if output is not OutputFormat.CSV:
         show_results(output, results, scan_view(results, is_projected=bool(shown.fields)), "records", paging)
         return
-    from ..views.csv_tables import CsvOutput, write_records
+    from ...views.csv_tables import CsvOutput, write_records
 
     write_records(results, shown.fields or (), CsvOutput(has_bom=has_bom))
     note_pages(output, results, results.next_page_token, paging)

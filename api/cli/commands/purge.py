@@ -4,10 +4,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..._internal.listing import count_text
+from ringhold.core.text.listing import count_text
+
+from ...views.output import OutputView, styled, tab_separated
 from ..declarations import Commands, option
 from ..options import ClientOptions
-from ..output import OutputView, styled, tab_separated
 from .records import confirm_or_fail
 
 if TYPE_CHECKING:

@@ -7,15 +7,13 @@ import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple, TypeVar
 
-from ..._internal.documents.json_forms import TypeName
-from ..._internal.listing import count_text
-from ..declarations import Commands, argument, option
-from ..errors import UsageError, print_note
-from ..index_values import conditions_of, leading_values, query_value
-from ..options import ClientOptions
-from ..output import OutputFormat, json_line, number_view, report_cut_table, show_table, write_stdout
-from ..parsers import RecordCommand
-from ..views.records import (
+from ringhold.core.language.documents.json_forms import TypeName
+from ringhold.core.text.listing import count_text
+
+from ...views.errors import UsageError, print_note
+from ...views.index_values import conditions_of, leading_values, query_value
+from ...views.output import OutputFormat, json_line, number_view, report_cut_table, show_table, write_stdout
+from ...views.records import (
     ListView,
     age_line,
     indexes_view,
@@ -26,6 +24,9 @@ from ..views.records import (
     scan_view,
     value_counts_view,
 )
+from ..declarations import Commands, argument, option
+from ..options import ClientOptions
+from ..parsers import RecordCommand
 from .records import PANEL, FilterText, KeySelection, Stale, consistency_of, is_deletion_confirmed
 
 if TYPE_CHECKING:

@@ -6,19 +6,26 @@ from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import typer
 
-from ..._internal.documents.json_forms import TypeName
-from ..._internal.durations import NEVER, parse_ttl
-from ..._internal.escaping import escaped
-from ..._internal.keys import key_after
-from ..._internal.listing import count_text
+from ringhold.core.language.documents.json_forms import TypeName
+from ringhold.core.language.keys import key_after
+from ringhold.core.text.durations import NEVER, parse_ttl
+from ringhold.core.text.escaping import escaped
+from ringhold.core.text.listing import count_text
+
 from ...errors import format_key
-from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError
-from ..index_values import indexes_of
-from ..options import ClientOptions, as_bytes, read_input, without_wildcard
-from ..output import OutputFormat, OutputView, json_line, number_view, printable, show_table, styled, write_stdout
-from ..parsers import RecordCommand
-from ..views.records import (
+from ...views.errors import CommandFailed, ExitCode, UsageError
+from ...views.index_values import indexes_of
+from ...views.output import (
+    OutputFormat,
+    OutputView,
+    json_line,
+    number_view,
+    printable,
+    show_table,
+    styled,
+    write_stdout,
+)
+from ...views.records import (
     age_line,
     previous_view,
     record_fields,
@@ -28,9 +35,13 @@ from ..views.records import (
     resolution_view,
     ttl_text,
 )
+from ..declarations import Commands, argument, option
+from ..options import ClientOptions, as_bytes, read_input, without_wildcard
+from ..parsers import RecordCommand
 
 if TYPE_CHECKING:
-    from ..._internal.arguments import Duration
+    from ringhold.core.language.arguments import Duration
+
     from ...client import Consistency, Record
     from ...client.operations import IncrementOptions, SetOptions
 

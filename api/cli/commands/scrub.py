@@ -5,10 +5,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..._internal.wire.old_clusters import check_level
+from ringhold.core.wire.old_clusters import check_level
+
 from ...errors import InDoubt
+from ...views.errors import ExitCode, UsageError, error_message, exit_code_of, print_error
 from ..declarations import Commands, option
-from ..errors import ExitCode, UsageError, error_message, exit_code_of, print_error
 from ..options import ClientOptions
 
 if TYPE_CHECKING:

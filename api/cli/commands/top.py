@@ -4,12 +4,12 @@ import time
 from typing import TYPE_CHECKING, Annotated
 
 from ...errors import TRANSIENT_ERRORS
+from ...views.activity import activity_view
+from ...views.errors import error_message
+from ...views.output import OutputFormat, console, stacked, styled
 from ..declarations import Commands, option
-from ..errors import error_message
 from ..options import ClientOptions
-from ..output import OutputFormat, console, stacked, styled
 from ..parsers import seconds_parser
-from ..views.activity import activity_view
 
 if TYPE_CHECKING:
     from ...client import Client

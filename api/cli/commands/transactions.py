@@ -6,12 +6,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ..._internal.arguments import to_bytes
+from ringhold.core.language.arguments import to_bytes
+
+from ...views.errors import ExitCode, print_note
+from ...views.index_values import indexes_of
+from ...views.output import OutputView, stacked, styled, tab_separated
 from ..declarations import Commands, argument
-from ..errors import ExitCode, print_note
-from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, edited_text, read_input
-from ..output import OutputView, stacked, styled, tab_separated
 from .patches import EditFlags, patch_view, with_edits
 from .records import PANEL, delete_view, increment_view, operation_read_view, set_view, touch_view
 
@@ -108,8 +109,8 @@ def run_transaction(
     `unchanged("TOKEN")` holds if a `query --read-token` still has the same result.
     Operations are `get`, `set`, `delete`, `incr`, `touch` and `patch`. The exit code is 6 if a comparison fails.
     """
+    from ...views.words import quoted_word
     from ..transaction_format import parse_transaction
-    from ..words import quoted_word
 
     if file == "-" and sys.stdin.isatty():
         print_note("Type comparisons, an empty line, operations, an empty line, operations for a failure, then Ctrl-D.")

@@ -4,12 +4,13 @@ import re
 from decimal import Decimal
 from typing import Annotated
 
-from ..._internal.durations import parse_duration
+from ringhold.core.text.durations import parse_duration
+
 from ...errors import format_key
+from ...views.errors import CommandFailed, ExitCode, UsageError
+from ...views.usage import quota_set_view, quotas_view, removed_view, usage_view
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, UsageError
 from ..options import ClientOptions, as_bytes
-from ..views.usage import quota_set_view, quotas_view, removed_view, usage_view
 
 SIZE = re.compile(r"([0-9]{1,16}(?:\.[0-9]{1,6})?) ?(?:([KMGT])(i?))?B|([0-9]{1,16})", re.IGNORECASE | re.ASCII)
 

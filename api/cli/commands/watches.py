@@ -3,10 +3,11 @@
 from pathlib import Path
 from typing import Annotated
 
-from ..._internal.arguments import NoDefault
+from ringhold.core.language.arguments import NoDefault
+
+from ...views.errors import UsageError
+from ...views.index_values import leading_values, query_value
 from ..declarations import Commands, argument, option
-from ..errors import UsageError
-from ..index_values import leading_values, query_value
 from ..options import ClientOptions, as_bytes
 from .queries import Leading, ValueType
 from .records import PANEL, KeyPrefix

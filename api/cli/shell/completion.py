@@ -9,17 +9,18 @@ from warnings import catch_warnings
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
 from prompt_toolkit.document import Document
 
-from ..._internal.indexes.conversions import Conversion
+from ringhold.core.language.indexes.conversions import Conversion
+
 from ...client import Client
 from ...client._blocking.paging import names_with_entries
 from ...client._blocking.sender import sender_of
 from ...errors import RingholdError
+from ...views.errors import CommandFailed
+from ...views.words import quoted_word, split_last_word
 from ..commands.transactions import verbs
-from ..errors import CommandFailed
 from ..options import CONNECTION_OPTIONS
 from ..parsers import has_output, split_arguments
 from ..transaction_format import SECTIONS
-from ..words import quoted_word, split_last_word
 from .entries import command_words, named_command, open_section, shell_commands
 
 KEYS_MAX = 100

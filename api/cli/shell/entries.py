@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ..errors import CommandFailed
+from ...views.errors import CommandFailed
+from ...views.words import split_words
 from ..parsers import split_arguments
 from ..transaction_format import SECTIONS
-from ..words import split_words
 
 OUTSIDE_ONLY = ("serve", "dev", "recover", "upgrade", "shell")
 """Commands that take over the process, or work without a cluster."""

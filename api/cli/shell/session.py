@@ -9,9 +9,9 @@ from typing import Any
 
 from ...errors import RingholdError
 from ...limits import MIB
-from ..errors import CommandFailed, ExitCode, UsageError, report_failure
+from ...views.errors import CommandFailed, ExitCode, UsageError, report_failure
+from ...views.output import field_table, show_table
 from ..options import INPUT_BYTES_MAX, edited_text
-from ..output import field_table, show_table
 from .entries import OUTSIDE_ONLY, ShellEntry, command_words, entries_of, named_command, shell_commands
 
 

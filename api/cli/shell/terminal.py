@@ -12,10 +12,11 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.key_binding import KeyBindings, KeyPressEvent
 from prompt_toolkit.output import create_output
 
-from ..._internal.host.durability import DIRECTORY_MODE, FILE_MODE
-from ..._internal.host.system import set_mode
+from ringhold.core.host.durability import DIRECTORY_MODE, FILE_MODE
+from ringhold.core.host.system import set_mode
+
 from ...limits import MIB
-from ..errors import ExitCode, print_note
+from ...views.errors import ExitCode, print_note
 from .completion import ClusterNames, ShellCompleter
 from .entries import open_section
 from .session import ShellExited, ShellSession

@@ -3,8 +3,9 @@
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from ....ring.access import AccessOperation
-from ..._internal.arguments import Duration, Text, check_int, to_bytes, wrong_type
+from ringhold.core.language.arguments import Duration, Text, check_int, to_bytes, wrong_type
+from ringhold.ring.access import AccessOperation
+
 from ...errors import InDoubt, Overloaded, Unavailable
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
 from ...proto.ringhold.v1.cluster_pb2 import (

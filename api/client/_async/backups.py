@@ -7,9 +7,10 @@ journal between two restore points. The *step* of a cluster's mode counts the ch
 import os
 from collections.abc import Iterable
 
-from ..._internal.arguments import Duration, check_seconds
-from ..._internal.wire.commands import REQUEST_ID_BYTES
-from ..._internal.wire.export_snapshots import EXPORT_ID_PREFIX
+from ringhold.core.language.arguments import Duration, check_seconds
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.export_snapshots import EXPORT_ID_PREFIX
+
 from ...proto.ringhold.v1 import backups_pb2 as pb2
 from .._core.client_core import ClientCore
 from .run import AsyncRun

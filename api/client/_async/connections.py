@@ -14,9 +14,10 @@ from weakref import WeakSet, finalize, ref
 
 import grpc
 
-from ..._internal.host.forks import CANCELLATION_S, ENDING, FORKS, check_same_process
-from ..._internal.host.system import WAIT_S_MAX
-from ..._internal.wire.channels import ChannelTls, open_async_channel, raise_if_cancelled
+from ringhold.core.host.forks import CANCELLATION_S, ENDING, FORKS, check_same_process
+from ringhold.core.host.system import WAIT_S_MAX
+from ringhold.core.wire.channels import ChannelTls, open_async_channel, raise_if_cancelled
+
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig

@@ -10,8 +10,9 @@ from contextlib import suppress
 from math import inf
 from typing import Any, TypeAlias
 
-from ..._internal.host.system import IS_POSIX
-from ..._internal.wire.frames import CANCEL, ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+from ringhold.core.host.system import IS_POSIX
+from ringhold.core.wire.frames import CANCEL, ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+
 from ...errors import Reason, error_for
 from ...limits import KIB
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest

@@ -3,10 +3,11 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from typing import Any
 
-from ..._internal.arguments import (
+from ringhold.core.language.arguments import (
     Duration,
 )
-from ..._internal.indexes.index_values import decode_index_value
+from ringhold.core.language.indexes.index_values import decode_index_value
+
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,

@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any, Unpack, cast
 
-from ..._internal.arguments import Duration, check_bool
+from ringhold.core.language.arguments import Duration, check_bool
+
 from ...errors import InvalidRequest, Reason
 from .._core.outside_calls import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
@@ -16,8 +17,8 @@ from .iterators import AsyncResults, Item
 from .query_sources import AsyncQuerySource, AsyncStoredSource
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import Measures
-    from ..._internal.aggregates.results import Aggregate
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
 
 
 class AsyncQuery(AsyncResults[Item]):

@@ -9,10 +9,10 @@ from copy import copy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
-from ..._internal.application_warnings import warn_after_write, warn_application
-from ..._internal.indexes.sort_orders import GAP_CAUSES
-from ..._internal.wire.whole_cluster import selects_all_records, whole_cluster_refusal
-from ..._internal.wording import worded
+from ringhold.core.language.indexes.sort_orders import GAP_CAUSES
+from ringhold.core.text.wording import worded
+from ringhold.core.wire.whole_cluster import selects_all_records, whole_cluster_refusal
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import (
     Criteria,
@@ -21,6 +21,7 @@ from ...proto.ringhold.v1.queries_pb2 import (
     QueryRequest,
     QueryResponse,
 )
+from .._core.application_warnings import warn_after_write, warn_application
 from .._core.wire import copy_message
 from ..operations import EDIT_NAMES, Patch
 from ..results import Match, QueryExplanation, Record
@@ -29,8 +30,9 @@ from .paging import delete_pages, fetch_and_resize
 from .sender import sender_of
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import Measures
-    from ..._internal.aggregates.results import Aggregate
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
     from .._core.query_pages import QueryPages
     from .client import AsyncClient
 

@@ -8,7 +8,8 @@ from math import inf
 from typing import TYPE_CHECKING, Self
 from weakref import WeakMethod
 
-from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
+from ringhold.core.language.arguments import Duration, Text, check_int, check_seconds, to_bytes, to_ttl_ms
+
 from ...errors import (
     TRANSIENT_ERRORS,
     Compacted,

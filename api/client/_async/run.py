@@ -3,7 +3,8 @@
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
-from ..._internal.host.system import suspended_s
+from ringhold.core.host.system import suspended_s
+
 from ...errors import ConditionNotMet
 from .._core.calls import Call
 from .._core.conflicts import conflict_pauses

@@ -5,9 +5,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..._internal.arguments import Text
-from ..._internal.keys import prefix_end
-from ..._internal.values.paths import Path, path_text
+from ringhold.core.language.arguments import Text
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.values.paths import Path, path_text
+
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from .._core import wire
 from .._core.declared_indexes import DeclaredIndex

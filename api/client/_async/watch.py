@@ -10,7 +10,8 @@ from functools import partial
 from math import inf
 from typing import Any, Generic, Self, TypeAlias
 
-from ..._internal.arguments import Duration, check_seconds
+from ringhold.core.language.arguments import Duration, check_seconds
+
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from .._core.present_records import UNPLACED_COPIES_MAX, PresentRecords, has_reached

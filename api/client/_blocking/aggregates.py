@@ -3,12 +3,13 @@
 
 from collections.abc import Callable, Iterator
 
-from ..._internal.aggregates.accumulation import Accumulation
-from ..._internal.aggregates.merging import GROUPS_MAX
-from ..._internal.aggregates.notation import NamedAggregation
-from ..._internal.aggregates.results import Aggregate, Report
-from ..._internal.arguments import Duration, check_int
-from ..._internal.slicing import finished
+from ringhold.core.language.aggregates.accumulation import Accumulation
+from ringhold.core.language.aggregates.merging import GROUPS_MAX
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.aggregates.results import Aggregate, Report
+from ringhold.core.language.arguments import Duration, check_int
+from ringhold.core.language.slicing import finished
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 from ..results import Record

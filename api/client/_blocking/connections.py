@@ -24,9 +24,10 @@ from weakref import ref
 import grpc
 from google.protobuf.empty_pb2 import Empty
 
-from ..._internal.host.forks import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
-from ..._internal.host.system import WAIT_S_MAX
-from ..._internal.wire.channels import ChannelTls, open_channel
+from ringhold.core.host.forks import ATTEMPT_PATIENCE_S, ENDING, FORKS, check_same_process
+from ringhold.core.host.system import WAIT_S_MAX
+from ringhold.core.wire.channels import ChannelTls, open_channel
+
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
 from .._core.calls import (

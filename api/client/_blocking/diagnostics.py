@@ -10,14 +10,15 @@ That costs requests, so they usually run only once per client for each *subject*
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Self
 
-from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import Duration, Text, check_bool, to_bytes
-from ..._internal.indexes.index_definitions import SIGNED_RULES
-from ..._internal.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
-from ..._internal.values.paths import Path, names_of, path_text
-from ..._internal.wording import worded
+from ringhold.core.language.arguments import Duration, Text, check_bool, to_bytes
+from ringhold.core.language.indexes.index_definitions import SIGNED_RULES
+from ringhold.core.language.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
+from ringhold.core.language.values.paths import Path, names_of, path_text
+from ringhold.core.text.wording import worded
+
 from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
+from .._core.application_warnings import warn_application
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, empty_build_text, is_understood
 from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, missing_index
 from .._core.wire import CheckedFilter, CheckedTuple
@@ -27,8 +28,9 @@ from .sampler import SAMPLE_RECORDS, Sampler, Scope, sample_of
 from .sender import HasSender, Sender, sender_of
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import NamedAggregation
-    from ..._internal.aggregates.results import Aggregate
+    from ringhold.core.language.aggregates.notation import NamedAggregation
+    from ringhold.core.language.aggregates.results import Aggregate
+
     from ...proto.ringhold.v1.indexes_pb2 import IndexDefinition as Definition
     from ...proto.ringhold.v1.kv_pb2 import WatchRequest
     from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest

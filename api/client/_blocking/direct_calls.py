@@ -9,7 +9,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from ..._internal.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+from ringhold.core.wire.frames import ERROR, GOODBYE, PING, PONG, RESPONSE, InvalidFrame, encode_frame
+
 from .._core.calls import Event, SendRequest
 from .._core.config import ClientConfig
 from .._core.liveness import PING_SHARE, is_silent, standstill_s

@@ -17,8 +17,9 @@ from .._core.window import INTERVAL_S, ClientWindows, Place, Window
 from .connections import BlockingSignal, may_wait_for_calls, pause_before_refusal
 
 if TYPE_CHECKING:
-    from ..._internal.wire.coalesced_pages import CoalescedLookup
-    from ..._internal.wire.coalescing import CoalescingState
+    from ringhold.core.wire.coalesced_pages import CoalescedLookup
+    from ringhold.core.wire.coalescing import CoalescingState
+
     from .._core.page_calls import PageCall
     from .run import Run
 

@@ -3,7 +3,8 @@
 from collections.abc import ItemsView, Iterator, MutableMapping, ValuesView
 from typing import Any
 
-from ..._internal.arguments import NoDefault, check_str
+from ringhold.core.language.arguments import NoDefault, check_str
+
 from ...errors import ConditionNotMet
 from .._core.value_codecs import Decoded
 from .view import View

@@ -10,13 +10,14 @@ from hashlib import blake2b
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
-from ..._internal.arguments import Duration
-from ..._internal.wire.commands import REQUEST_ID_BYTES
-from ..._internal.wire.status import from_operation_error
+from ringhold.core.language.arguments import Duration
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.status import from_operation_error
+
 from ...errors import AccessDenied, ConditionNotMet, InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1.queries_pb2 import LeftRecord, PatchMatchesRequest, PatchMatchesResponse
 from .._core.match_patches import PatchRun, request_without_edits
-from .._models.models import ModelMismatch
+from .._core.model_mismatch import ModelMismatch
 from ..operations import EDIT_NAMES, Fields, Filter, Patch, PatchMatchesOptions, Set
 from ..results import Record, RequestOutcome
 from .diagnostics import diagnostics_of

@@ -5,7 +5,8 @@ import time
 from collections.abc import Callable
 from typing import Protocol, TypeVar
 
-from ..._internal.host.system import suspended_s
+from ringhold.core.host.system import suspended_s
+
 from ...errors import ConditionNotMet
 from .._core.calls import Call
 from .._core.conflicts import conflict_pauses

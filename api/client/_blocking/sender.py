@@ -9,9 +9,10 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol
 from weakref import finalize
 
-from ..._internal.arguments import Duration
-from ..._internal.redirects import RedirectTarget
-from ..._internal.wire.connection_failures import with_endpoint_advice
+from ringhold.core.host.redirects import RedirectTarget
+from ringhold.core.language.arguments import Duration
+from ringhold.core.text.connection_failures import with_endpoint_advice
+
 from ...errors import Reason, RingholdError, Unavailable
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
@@ -32,7 +33,8 @@ from .flow import run_in_flow
 from .run import Result
 
 if TYPE_CHECKING:
-    from ..._internal.local.directories import DirectoryLease
+    from ringhold.core.local.directories import DirectoryLease
+
     from .turns import Turn, Turns
 
 

@@ -4,9 +4,10 @@
 import warnings
 from typing import Self
 
-from ..._internal.arguments import (
+from ringhold.core.language.arguments import (
     Duration,
 )
+
 from ...errors import RingholdWarning
 from ...proto.ringhold.v1.kv_pb2 import (
     TransactRequest,

@@ -7,12 +7,13 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import Duration, check_int
-from ..._internal.documents.json_forms import token_text
-from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
+from ringhold.core.language.arguments import Duration, check_int
+from ringhold.core.language.documents.json_forms import token_text
+from ringhold.core.wire.read_tokens import EXAMINED_MAX, tag_of_shard
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest, QueryResponse
+from .._core.application_warnings import warn_application
 from .._core.outside_calls import running
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record

@@ -14,8 +14,17 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Generic, Never, Protocol, TypeVar, Unpack, overload
 
-from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_seconds, wrong_type
-from ..._internal.host.system import suspended_s
+from ringhold.core.host.system import suspended_s
+from ringhold.core.language.arguments import (
+    Duration,
+    NoDefault,
+    Text,
+    check_bool,
+    check_keys,
+    check_seconds,
+    wrong_type,
+)
+
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
@@ -51,7 +60,7 @@ from .transact import Transaction
 from .transaction_queries import TransactionQuery, TransactionSelection
 
 if TYPE_CHECKING:
-    from .._models.unknown_fields import GivenObject
+    from .._collections.unknown_fields import GivenObject
     from .client import Client
 
 Result = TypeVar("Result")

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from ..._internal.arguments import Duration
+from ringhold.core.language.arguments import Duration
+
 from ..operations import Set
 from ..results import Record
 

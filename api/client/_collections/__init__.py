@@ -1,4 +1,6 @@
-"""The logic of collections, which store an application's model classes as JSON records. No I/O.
+"""The object mapper: collections, which store an application's model classes as JSON records.
+
+The client loads it only for `collection()` and `Codec.json(Model)`. Only _async/ and _blocking/ do I/O.
 
 A model *shows* a value in a loaded object, which may differ from what is *stored*, for example because of a default, an
 alias or a validator. Filters mean what is shown, but the nodes see only what is stored. So the client *widens* a filter

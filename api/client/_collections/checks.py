@@ -9,24 +9,25 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ..._internal.filters.parsing import Filter
-from ..._internal.indexes.conversions import Conversion, convert_text
-from ..._internal.indexes.index_definitions import IndexDefinition
-from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
-from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.conversions import Conversion, convert_text
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import NotIndexable, deriver_of
+from ringhold.core.language.indexes.index_values import encode_index_value, large_floats, printed
+
 from ...errors import Conflict, InvalidRequest, Reason, format_key
 from .._core.declared_indexes import DeclaredIndex, definition_of
+from .._core.model_mismatch import ModelMismatch
 from ..results import Record
-from .clock_gaps import gap_at
-from .model_conditions import ObjectTests, decoded_filter
-from .model_descriptors import descriptor_at, is_naive
-from .model_indexes import REBUILD, ModelIndex, ModelIndexField
-from .model_loading import load_model, outdated_computed, written_json
-from .model_operands import is_indexed_as_shown
-from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
-from .model_shards import MOVE, CollectionKeys, ShardedKeys
-from .model_writes import has_json_form
-from .models import ModelMismatch
+from .indexes.definitions import REBUILD, ModelIndex, ModelIndexField
+from .queries.conditions import ObjectTests, decoded_filter
+from .queries.operands import is_indexed_as_shown
+from .queries.selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
+from .schema.clock_gaps import gap_at
+from .schema.descriptors import descriptor_at, is_naive
+from .schema.loading import load_model, outdated_computed, written_json
+from .schema.shards import MOVE, CollectionKeys, ShardedKeys
+from .writes.writer import has_json_form
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "

@@ -8,17 +8,19 @@ from typing import Any, Self, TypeAlias
 
 import msgspec
 
-from ..._internal.arguments import wrong_type
+from ringhold.core.language.arguments import wrong_type
+
 from ...errors import MigrationFailed, Reason, format_key
 from ...limits import KIB
+from .._core.model_mismatch import ModelMismatch
 from ..operations import Compare, Delete, Set, literal_ttl
 from ..results import Record
-from .model_checks import RecordProblem, misplacement
-from .model_loading import load_model, with_computed
-from .model_shards import CollectionKeys, ShardedKeys
-from .model_writes import ModelWriter, never_meant
-from .models import ModelMismatch, encoded_by_hook, mismatch, namesake_problem, parsed, unfit
+from .checks import RecordProblem, misplacement
+from .schema.loading import load_model, with_computed
+from .schema.models import encoded_by_hook, mismatch, namesake_problem, parsed, unfit
+from .schema.shards import CollectionKeys, ShardedKeys
 from .unknown_fields import LOADING_ERRORS, LoadedRecord
+from .writes.writer import ModelWriter, never_meant
 
 MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
 """Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""

@@ -4,10 +4,12 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TypeAlias, TypedDict
 from uuid import UUID
 
-from ..._internal.arguments import Duration, Text, wrong_type
+from ringhold.core.language.arguments import Duration, Text, wrong_type
+
+from .._core.model_mismatch import ModelMismatch
 from ..operations import Consistency, EditOptions, Filter, ScanPageOptions
-from .model_indexes import ModelSelection
-from .models import ModelMismatch, suggestion
+from .indexes.definitions import ModelSelection
+from .schema.models import suggestion
 
 OnMismatch: TypeAlias = Callable[[ModelMismatch], object] | None
 """A function that gets the error of each record that does not fit the model. Such a record is then left out."""

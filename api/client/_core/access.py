@@ -4,10 +4,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
-from ..._internal.arguments import check_seconds, check_str, wrong_type
-from ..._internal.host.real_time import real_time_s
-from ..._internal.wire.access import carried_operations_of, grants_of, message_of, role_of
+from ringhold.core.host.real_time import real_time_s
+from ringhold.core.language.arguments import check_seconds, check_str, wrong_type
+from ringhold.core.wire.access import carried_operations_of, grants_of, message_of, role_of
+from ringhold.ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2
 

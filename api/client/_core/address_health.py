@@ -20,7 +20,8 @@ from enum import Enum, auto
 from math import inf
 from random import Random
 
-from ..._internal.backoff import longest_pause_s
+from ringhold.core.wire.backoff import longest_pause_s
+
 from .config import ClientConfig
 
 QUICK_RECONNECTIONS_MAX = 4

@@ -3,7 +3,7 @@
 import inspect
 import warnings
 
-from ..errors import RingholdWarning
+from ...errors import RingholdWarning
 
 PACKAGE = __name__.partition(".")[0]
 

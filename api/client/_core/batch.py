@@ -6,7 +6,8 @@ lack, and then sends all incomplete groups that have one. A group is *named* if 
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ..._internal.wire.commands import ANCHOR_WANTED
+from ringhold.core.wire.commands import ANCHOR_WANTED
+
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation

@@ -7,10 +7,11 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 
-from ..._internal.arguments import NoDefault, Text, check_bool, to_bytes
-from ..._internal.indexes.index_fields import IndexField
-from ..._internal.keys import WILDCARD_ENDS
-from ..._internal.wording import worded
+from ringhold.core.language.arguments import NoDefault, Text, check_bool, to_bytes
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.keys import WILDCARD_ENDS
+from ringhold.core.text.wording import worded
+
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf, Between, Patch
 

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
 
-from ..._internal.arguments import (
+from ringhold.core.host.system import asks_for_traces
+from ringhold.core.language.arguments import (
     Duration,
     Text,
     check_anchor,
@@ -21,10 +22,10 @@ from ..._internal.arguments import (
     to_bytes,
     wrong_type,
 )
-from ..._internal.host.system import asks_for_traces
-from ..._internal.wire.commands import is_drawn
-from ..._internal.wire.hash_tags import home_key_of
-from ..._internal.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
+from ringhold.core.wire.commands import is_drawn
+from ringhold.core.wire.hash_tags import home_key_of
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, keys_of_transaction
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition

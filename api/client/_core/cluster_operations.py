@@ -3,7 +3,7 @@
 from dataclasses import KW_ONLY, dataclass
 from typing import ClassVar, TypeAlias
 
-from ..._internal.arguments import Duration
+from ringhold.core.language.arguments import Duration
 
 
 @dataclass(frozen=True, slots=True)

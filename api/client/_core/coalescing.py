@@ -18,7 +18,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Any, Protocol
 
-from ..._internal.wire.status import is_bare_refusal
+from ringhold.core.wire.status import is_bare_refusal
+
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS

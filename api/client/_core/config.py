@@ -3,7 +3,8 @@
 from dataclasses import dataclass, fields
 from typing import Any
 
-from ..._internal.arguments import check_bool, check_int, check_seconds
+from ringhold.core.language.arguments import check_bool, check_int, check_seconds
+
 from ...errors import InvalidRequest, Reason
 
 MIB = 1024 * 1024

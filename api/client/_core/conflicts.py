@@ -4,7 +4,7 @@ import random
 from collections.abc import Iterator
 from itertools import count
 
-from ..._internal.backoff import longest_pause_s
+from ringhold.core.wire.backoff import longest_pause_s
 
 PAUSE_S_MIN = 0.005
 PAUSE_S_MAX = 0.25

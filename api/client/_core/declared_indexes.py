@@ -6,8 +6,8 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import Protocol, TypeAlias
 
-from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.indexes.index_definitions import (
+from ringhold.core.language.arguments import Text, check_bool, to_bytes, wrong_type
+from ringhold.core.language.indexes.index_definitions import (
     DEFINITIONS_MAX,
     FIRST_RULES,
     POSITION_RULES,
@@ -17,7 +17,8 @@ from ..._internal.indexes.index_definitions import (
     why_outdated,
     with_resolved_zone,
 )
-from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
+from ringhold.core.language.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
+
 from ...errors import ChangeRefused, Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -204,7 +205,10 @@ def canonical_filter(given: Filter | None) -> str | None:
     """The canonical JSON of a filter, or None if it selects all. Raises TypeError and InvalidRequest, also for ""."""
     if given is None:
         return None
-    from ..._internal.filters.parsing import filter_text, parse_filter  # an application without filters starts faster
+    from ringhold.core.language.filters.parsing import (  # an application without filters starts faster
+        filter_text,
+        parse_filter,
+    )
 
     parsed = parse_filter(filter_text(given))
     return None if parsed.is_empty else parsed.text

@@ -13,14 +13,15 @@ from typing import Any
 
 from google.protobuf.message import Message
 
-from ..._internal.filters.conditions import And, Compare, OneOf, Or
-from ..._internal.filters.parsing import parse_filter
-from ..._internal.indexes.index_values import encode_index_value, join_fields, with_directions
-from ..._internal.values.comparisons import Operand, Operator
-from ..._internal.values.paths import Path, names_of
-from ..._internal.wire.claims import first_whole_values, key_of_claim
-from ..._internal.wire.hash_tags import tag_of, tagged_key
-from ..._internal.wire.merge import VALUE_END
+from ringhold.core.language.filters.conditions import And, Compare, OneOf, Or
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_values import encode_index_value, join_fields, with_directions
+from ringhold.core.language.values.comparisons import Operand, Operator
+from ringhold.core.language.values.paths import Path, names_of
+from ringhold.core.wire.claims import first_whole_values, key_of_claim
+from ringhold.core.wire.hash_tags import tag_of, tagged_key
+from ringhold.core.wire.merge import VALUE_END
+
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from .calls import (
@@ -164,5 +165,5 @@ def observe_claims(context: CallContext, request: Message, response: Any) -> Non
 
 
 def escaped(part: bytes) -> bytes:
-    """The name or the value of an index entry as nodes store it (node/storage/keyspace.py)."""
+    """The name or the value of an index entry as nodes store it (node/state/storage/keyspace.py)."""
     return part.replace(b"\x00", b"\x00\xff") + VALUE_END

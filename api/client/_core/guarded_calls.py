@@ -3,7 +3,8 @@
 from copy import copy
 from typing import Any
 
-from ..._internal.wire.read_tokens import key_of_query
+from ringhold.core.wire.read_tokens import key_of_query
+
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .calls import CallContext, Effect, Finish, ReadCall
 

@@ -14,9 +14,10 @@ whose condition fails. The partition stores that outcome, and rejects any other 
 from collections.abc import Callable, Iterator, Sequence
 from hashlib import sha256
 
-from ..._internal.arguments import to_bytes
-from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
-from ..._internal.wire.status import LOGGED_REFUSALS
+from ringhold.core.language.arguments import to_bytes
+from ringhold.core.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
+from ringhold.core.wire.status import LOGGED_REFUSALS
+
 from ...errors import TRANSIENT_ERRORS, InDoubt, Reason, RingholdError, error_for
 from ...limits import Limits
 from ..operations import Delete, Get, Operation, Touch

@@ -3,8 +3,9 @@
 from dataclasses import replace
 from typing import Any
 
-from ..._internal.arguments import check_bool, check_str, to_bytes, wrong_type
-from ..._internal.documents.json_forms import resumed_token, token_text
+from ringhold.core.language.arguments import check_bool, check_str, to_bytes, wrong_type
+from ringhold.core.language.documents.json_forms import resumed_token, token_text
+
 from ...errors import PartlyPatched, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
 from ..operations import EditOptions, PatchMatchesOptions, PatchProgress, check_edit_names, check_patch_ttl

@@ -9,11 +9,12 @@ from typing import Any, TypeAlias
 
 from msgspec import Struct
 
-from ....ring.topology import group_of_partition
-from ..._internal.wire import page_token
-from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
-from ..._internal.wire.positions import QueryCursor, choice_in, edge_after, is_descending, token_of
-from ..._internal.wire.stored_rows import STORED_FORMAT
+from ringhold.core.wire import page_token
+from ringhold.core.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
+from ringhold.core.wire.positions import QueryCursor, choice_in, edge_after, is_descending, token_of
+from ringhold.core.wire.stored_rows import STORED_FORMAT
+from ringhold.ring.topology import group_of_partition
+
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .wire import PageRequest, PageResponse

@@ -12,9 +12,10 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ..._internal.arguments import Text, to_bytes
-from ..._internal.keys import prefix_end
-from ..._internal.wire.transactions import written_and_read_keys
+from ringhold.core.language.arguments import Text, to_bytes
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.wire.transactions import written_and_read_keys
+
 from ...errors import InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TouchRequest, TransactRequest
 from ..operations import Get, Mutation, Operation, Touch

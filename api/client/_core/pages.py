@@ -20,9 +20,10 @@ from typing import Any, TypeAlias
 
 from xxhash import xxh32_digest
 
-from ..._internal.arguments import check_bool, check_int, check_str
-from ..._internal.documents.json_forms import parse_token, token_text
-from ..._internal.wire.merge import VALUE_END, matches_in
+from ringhold.core.language.arguments import check_bool, check_int, check_str
+from ringhold.core.language.documents.json_forms import parse_token, token_text
+from ringhold.core.wire.merge import VALUE_END, matches_in
+
 from ...errors import InvalidRequest, Reason, RingholdError, number_in
 from ...limits import MIB
 from ...proto.ringhold.v1 import kv_pb2
@@ -324,7 +325,9 @@ def filter_in_token(text: str) -> str:
     """A filter in the form that the checksum of a token covers. Tokens never expire, so that form can't change."""
     if "(?#" not in text:
         return text
-    from ..._internal.filters.python_patterns import without_dialects  # an application without filters starts faster
+    from ringhold.core.language.filters.python_patterns import (
+        without_dialects,  # an application without filters starts faster
+    )
 
     return without_dialects(text)
 

@@ -9,8 +9,9 @@ own history. There the watch looks ahead to *place* each reported copy, by findi
 
 from typing import TypeAlias
 
-from ....ring.hashing import partition_of
-from ..._internal.wire.watch_token import decode_watch_token
+from ringhold.core.wire.watch_token import decode_watch_token
+from ringhold.ring.hashing import partition_of
+
 from ..results import Change, ChangeKind, Record
 
 VERSIONS_AHEAD = 2**36

@@ -6,12 +6,13 @@ from typing import Any, cast
 
 from xxhash import xxh32_digest
 
-from ..._internal.arguments import Text, check_bool, check_int, to_bytes
-from ..._internal.filters.parsing import filter_text, parse_filter
-from ..._internal.indexes.sort_orders import order_fields
-from ..._internal.indexes.text_times import check_order_of_times
-from ..._internal.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
-from ..._internal.wire.stored_rows import STORED_FORMAT
+from ringhold.core.language.arguments import Text, check_bool, check_int, to_bytes
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.sort_orders import order_fields
+from ringhold.core.language.indexes.text_times import check_order_of_times
+from ringhold.core.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
+from ringhold.core.wire.stored_rows import STORED_FORMAT
+
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy

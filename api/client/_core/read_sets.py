@@ -13,8 +13,8 @@ from itertools import islice
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ..._internal.arguments import check_seconds
-from ..._internal.wire.read_tokens import (
+from ringhold.core.language.arguments import check_seconds
+from ringhold.core.wire.read_tokens import (
     STRIPES,
     check_reads_together,
     decode_read_token,
@@ -26,10 +26,11 @@ from ..._internal.wire.read_tokens import (
     stripe_of,
     tag_of_shard,
 )
-from ..._internal.wire.transactions import (
+from ringhold.core.wire.transactions import (
     TRANSACTION_READS_MAX,
     check_operation_counts,
 )
+
 from ...errors import format_key
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
 from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryResponse
@@ -39,7 +40,7 @@ from .routing import Routing
 from .wire import indexes_of
 
 if TYPE_CHECKING:
-    from .._models.unknown_fields import GivenObject
+    from .._collections.unknown_fields import GivenObject
 
 Records: TypeAlias = Mapping[bytes, Record | None]
 """Records by their keys. None stands for a key without a record."""

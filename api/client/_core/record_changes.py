@@ -1,7 +1,8 @@
 """Applies a patch or an increment to a value inside a transaction, with the same result as on a node."""
 
-from ..._internal.documents.edits import check_edits, edits_in
-from ..._internal.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
+from ringhold.core.language.documents.edits import check_edits, edits_in
+from ringhold.core.language.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
+
 from ...errors import Conflict, InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1.kv_pb2 import PatchRequest
 from ..operations import NUMBER_MAX, NUMBER_MIN, Patch

@@ -12,8 +12,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TypeAlias
 
-from ..._internal.wire.commands import command_id, is_drawn
-from ..._internal.wire.status import is_logged
+from ringhold.core.wire.commands import command_id, is_drawn
+from ringhold.core.wire.status import is_logged
+
 from ...errors import InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdError
 from ..operations import Get, Operation
 from ..results import Record

@@ -7,8 +7,9 @@ do not prove that the first attempt was not applied. See docs/reference/grpc.md.
 from random import Random
 from typing import Protocol
 
-from ..._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
-from ..._internal.wire.status import is_logged
+from ringhold.core.wire.commands import DRAWN_BYTES, DRAWN_MARK, REQUEST_ID_BYTES, is_drawn
+from ringhold.core.wire.status import is_logged
+
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,

@@ -13,12 +13,13 @@ from decimal import Decimal
 from itertools import combinations
 from typing import TYPE_CHECKING, Any
 
-from ..._internal.arguments import NoDefault
-from ..._internal.filters.conditions import And, Compare, Condition, Exists, Not, OneOf, Or
-from ..._internal.filters.parsing import filter_text, parse_filter
-from ..._internal.values.comparisons import Operand
-from ..._internal.values.paths import NoValue, Path, names_of, path_text, values_at
-from ..._internal.wording import worded
+from ringhold.core.language.arguments import NoDefault
+from ringhold.core.language.filters.conditions import And, Compare, Condition, Exists, Not, OneOf, Or
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.values.comparisons import Operand
+from ringhold.core.language.values.paths import NoValue, Path, names_of, path_text, values_at
+from ringhold.core.text.wording import worded
+
 from ...errors import InvalidRequest
 from ..operations import Filter
 from ..results import Match
@@ -26,8 +27,8 @@ from .call_rules import is_number, sort_field, values_in
 from .declared_indexes import DeclaredIndex, DeclaredIndexState
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import NamedAggregation
-    from ..._internal.aggregates.results import Aggregate
+    from ringhold.core.language.aggregates.notation import NamedAggregation
+    from ringhold.core.language.aggregates.results import Aggregate
 
 TYPO_LENGTH_MIN = 4
 """Shorter names, such as "id" and "uid", often differ by one letter on purpose."""

@@ -10,9 +10,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any, TypeVar
 
-from ....ring.hashing import partition_of
-from ..._internal.arguments import Duration, Text, to_bytes, to_ttl_ms, wrong_type
-from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.core.language.arguments import Duration, Text, to_bytes, to_ttl_ms, wrong_type
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.ring.hashing import partition_of
+
 from ...errors import BatchFailed, Reason, RingholdError, format_key
 from ..operations import AnyKey, Indexes, Set
 from .split_batch import NODE_LIMITS

@@ -6,7 +6,8 @@ its own limit for a message, and does so before it copies anything.
 
 from typing import Any
 
-from ..._internal.arguments import to_bytes
+from ringhold.core.language.arguments import to_bytes
+
 from ...errors import KEY_SHOWN_BYTES_MAX, InvalidRequest, Reason, RingholdError, error_for, format_key, number_in
 from ...limits import Limits
 from ...proto.ringhold.v1.kv_pb2 import TransactRequest

@@ -5,8 +5,9 @@ The mutations of a partition stay together, because they form one command. Each 
 
 from collections.abc import Sequence
 
-from ....ring.hashing import partition_of
-from ..._internal.arguments import to_bytes
+from ringhold.core.language.arguments import to_bytes
+from ringhold.ring.hashing import partition_of
+
 from ...errors import RingholdError
 from ...limits import Limits
 from ...proto.ringhold.v1 import kv_pb2

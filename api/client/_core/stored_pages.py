@@ -1,4 +1,4 @@
-"""Decodes the results of a page whose matches were sent in their stored format (api/_internal/wire/stored_rows.py).
+"""Decodes the results of a page whose matches were sent in their stored format (core/wire/stored_rows.py).
 
 The constructor of a frozen dataclass makes a call for each field, which was the largest cost of a page. So each result
 is filled in as a draft that has the same slots, and then gets its class. Importing this module wraps the slot
@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from struct import error
 from typing import Any, Generic, TypeVar
 
-from ..._internal.wire.merge import VALUE_END
-from ..._internal.wire.merge import Match as StoredMatch
-from ..._internal.wire.stored_rows import (
+from ringhold.core.wire.merge import VALUE_END
+from ringhold.core.wire.merge import Match as StoredMatch
+from ringhold.core.wire.stored_rows import (
     ESCAPED_ZERO,
     EXPIRING_KIND,
     HEAD,
@@ -20,6 +20,7 @@ from ..._internal.wire.stored_rows import (
     TTL_BYTES,
     decode_entries,
 )
+
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..results import Match, Record

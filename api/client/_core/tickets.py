@@ -13,7 +13,8 @@ from typing import cast
 
 from xxhash import xxh3_64_digest
 
-from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+
 from ...proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
 from ..results import Record
 from .calls import (

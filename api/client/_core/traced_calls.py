@@ -6,8 +6,9 @@ from typing import Any, Generic, TypeVar, cast
 
 from opentelemetry import trace
 
-from ..._internal.host.system import asks_for_traces
-from ..._internal.tracing import end_span, headers_of, provider_from_environment
+from ringhold.core.host.system import asks_for_traces
+from ringhold.core.host.tracing import end_span, headers_of, provider_from_environment
+
 from ...errors import RingholdError
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from .calls import Call, Effect, Event, SendAll, SendRequest, StartedCall

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from math import ceil
 from types import MappingProxyType
 
-from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes
+from ringhold.core.language.arguments import Duration, Text, check_int, check_seconds, to_bytes
+
 from ...errors import InvalidRequest, Reason, RingholdError, number_in
 from ...proto.ringhold.v1 import usage_pb2
 from .calls import Effect, ReadCall

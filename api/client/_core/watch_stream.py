@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
 
-from ..._internal.wire.status import from_operation_error
-from ..._internal.wire.watch_token import WatchToken, decode_watch_token
+from ringhold.core.wire.status import from_operation_error
+from ringhold.core.wire.watch_token import WatchToken, decode_watch_token
+
 from ...errors import Reason, RingholdError, TimedOut, error_for
 from ...limits import KIB, MIB
 from ...proto.ringhold.v1.kv_pb2 import Change, WatchRequest, WatchResponse

@@ -15,7 +15,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from ..._internal.wire.coalescing import CoalescingState
+    from ringhold.core.wire.coalescing import CoalescingState
 
 LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (8, 32)}
 """The lowest and the initial limit. A query asks all leaders, a lookup one. Concurrent writes share a disk sync."""

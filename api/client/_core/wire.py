@@ -6,8 +6,7 @@ from typing import Any, Self, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
-from ....ring.hashing import PARTITIONS_MAX
-from ..._internal.arguments import (
+from ringhold.core.language.arguments import (
     Text,
     check_anchor,
     check_bool,
@@ -20,7 +19,7 @@ from ..._internal.arguments import (
     to_bytes,
     wrong_type,
 )
-from ..._internal.indexes.index_values import (
+from ringhold.core.language.indexes.index_values import (
     CompoundValue,
     IndexValue,
     UntypedText,
@@ -28,10 +27,10 @@ from ..._internal.indexes.index_values import (
     encode_index_value,
     large_floats,
 )
-from ..._internal.indexes.selections import require_select
-from ..._internal.keys import key_after
-from ..._internal.values.paths import why_excluding
-from ..._internal.wire.changes import (
+from ringhold.core.language.indexes.selections import require_select
+from ringhold.core.language.keys import key_after
+from ringhold.core.language.values.paths import why_excluding
+from ringhold.core.wire.changes import (
     check_added_nodes,
     check_change,
     check_heal_after,
@@ -41,9 +40,11 @@ from ..._internal.wire.changes import (
     check_node_name,
     check_replication_factor,
 )
-from ..._internal.wire.status import from_operation_error
-from ..._internal.wire.transactions import too_many_bytes
-from ..._internal.wire.whole_cluster import selects_all_keys, whole_cluster_refusal
+from ringhold.core.wire.status import from_operation_error
+from ringhold.core.wire.transactions import too_many_bytes
+from ringhold.core.wire.whole_cluster import selects_all_keys, whole_cluster_refusal
+from ringhold.ring.hashing import PARTITIONS_MAX
+
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...limits import Limits
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -308,8 +309,11 @@ class CheckedTuple(tuple[Any, ...]):
 def with_filter(request: Filtered, given: Filter | None) -> Filtered:
     """Adds a filter to a request whose match is complete. Raises InvalidRequest, as the node would."""
     if given is not None:
-        from ..._internal.filters.parsing import filter_text, parse_filter  # imported late, for a faster start
-        from ..._internal.wire.filtered import set_filter
+        from ringhold.core.language.filters.parsing import (  # imported late, for a faster start
+            filter_text,
+            parse_filter,
+        )
+        from ringhold.core.wire.filtered import set_filter
 
         if not (parsed := parse_filter(filter_text(given))).is_empty:
             set_filter(request, parsed.text)

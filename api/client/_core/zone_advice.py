@@ -1,6 +1,6 @@
 """Completes the advice for a datetime without a zone, for applications that declare their indexes in a model."""
 
-from ..._internal.indexes.conversions import ZONE_REMEDY
+from ringhold.core.language.indexes.conversions import ZONE_REMEDY
 
 MODEL_REMEDY = 'In a model, write Index(..., zone="UTC") instead, and call rebuild_indexes() of the collection'
 

@@ -11,9 +11,10 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
-from ..._internal.host import system
-from ..._internal.host.real_time import real_time_s
-from ..._internal.wire.channels import keepalive, reconnection
+from ringhold.core.host import system
+from ringhold.core.host.real_time import real_time_s
+from ringhold.core.wire.channels import keepalive, reconnection
+
 from ...proto.ringhold.v1 import (
     auth_pb2,
     backups_pb2,

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
-from ..._internal.host.files import read_utf8
+from ringhold.core.host.files import read_utf8
+
 from ...errors import InvalidRequest, Reason
 from .._core.access import check_token
 from .tls import Tls

@@ -13,13 +13,14 @@ from functools import partial
 from math import inf
 from weakref import ref
 
-from ..._internal.backoff import longest_pause_s
-from ..._internal.wire.addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
-from ..._internal.wire.dialer import Dialer, start_dialing
-from ..._internal.wire.frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
+from ringhold.core.text.addresses import Address, InvalidAddress, is_loopback, parse_address, split_ip
+from ringhold.core.wire.backoff import longest_pause_s
+from ringhold.core.wire.frames import AGE_S_MAX, IDLE_S_MAX, InvalidFrame
+
 from .._core.config import ClientConfig
 from .._core.routing import KnownNode, Routing
 from .channels import now_s
+from .dialer import Dialer, start_dialing
 from .direct_socket import DirectSocket, open_direct
 from .tls import ClientTls
 

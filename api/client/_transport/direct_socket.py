@@ -12,10 +12,9 @@ from weakref import finalize
 from google.protobuf.message import DecodeError
 from google.rpc.status_pb2 import Status
 
-from ..._internal.host.forks import FORKS
-from ..._internal.wire.addresses import Address
-from ..._internal.wire.dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
-from ..._internal.wire.frames import (
+from ringhold.core.host.forks import FORKS
+from ringhold.core.text.addresses import Address
+from ringhold.core.wire.frames import (
     HEAD,
     PONG,
     PREAMBLE,
@@ -28,12 +27,14 @@ from ..._internal.wire.frames import (
     decode_hello,
     encode_headers,
 )
-from ..._internal.wire.status import from_status
+from ringhold.core.wire.status import from_status
+
 from ...errors import Reason, error_for
 from ...limits import KIB, MIB
 from .._core.calls import AttemptFailed, Event, ResponseReceived
 from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s
+from .dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 
 HELLO_BYTES_MAX = 64 * KIB
 RESPONSE_BYTES_MAX = 64 * MIB

@@ -13,11 +13,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from ..._internal.wire.addresses import parse_address, split_ip
-from ..._internal.wire.dialer import Dialer, Target, start_dialing
+from ringhold.core.text.addresses import parse_address, split_ip
+
 from .._core.config import ClientConfig
 from .._core.routing import ProbeReport
 from .channels import now_s
+from .dialer import Dialer, Target, start_dialing
 from .tls import ClientTls
 
 if TYPE_CHECKING:

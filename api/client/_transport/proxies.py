@@ -12,7 +12,7 @@ from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from ..._internal.wire.addresses import join_address
+from ringhold.core.text.addresses import join_address
 
 PROXY_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
 EXCLUSION_VARIABLES = ("no_grpc_proxy", "no_proxy")

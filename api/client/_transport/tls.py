@@ -10,11 +10,12 @@ from typing import Self, TypeAlias
 
 import grpc
 
-from ..._internal.arguments import wrong_type
-from ..._internal.host.files import read_pem
-from ..._internal.host.forks import FORKS
-from ..._internal.wire.channels import ChannelTls
-from ..._internal.wording import worded
+from ringhold.core.host.files import read_pem
+from ringhold.core.host.forks import FORKS
+from ringhold.core.language.arguments import wrong_type
+from ringhold.core.text.wording import worded
+from ringhold.core.wire.channels import ChannelTls
+
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 
 FilePath: TypeAlias = str | os.PathLike[str]

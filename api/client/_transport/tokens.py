@@ -3,7 +3,8 @@
 from collections.abc import Callable
 from math import inf
 
-from ..._internal.arguments import wrong_type
+from ringhold.core.language.arguments import wrong_type
+
 from ...errors import AccessDenied, Reason
 from .._core.access import check_token, credentials
 from .._core.calls import ATTEMPT_S_MIN, AttemptFailed, Event, SendRequest

@@ -12,8 +12,9 @@ from functools import lru_cache
 from itertools import compress, repeat
 from typing import NamedTuple, TypeVar
 
-from ...errors import Reason, error_for, format_key
-from ...proto.ringhold.v1.aggregates_pb2 import AggregatePart
+from ringhold.api.errors import Reason, error_for, format_key
+from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
+
 from ..indexes.conversions import Conversion
 from ..slicing import Sliced
 from .aggregations import AGGREGATIONS_CACHED_MAX, Aggregation, Field, Function, Measure, Period
@@ -230,7 +231,7 @@ ACCUMULATORS = {Function.COUNT: Counts, Function.SUM: Sums, Function.MIN: Extrem
 class Accumulation:
     """The aggregate of the records that were added so far. After an error it must not be used.
 
-    >>> from ringhold.api._internal.slicing import finished
+    >>> from ringhold.core.language.slicing import finished
     >>> accumulation = Accumulation(Aggregation((), (Measure(Function.SUM, Field.parse("total:number")),)))
     >>> finished(accumulation.add([b'{"total": "19.90"}', b'{"total": 0.1}', b"{}"], lambda _: b"key"))
     >>> [(each.count, each.counts, each.values) for each in finished(accumulation.part()).groups]

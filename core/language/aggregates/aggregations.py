@@ -8,8 +8,9 @@ from typing import Self
 
 from google.protobuf.message import DecodeError
 
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import aggregates_pb2
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1 import aggregates_pb2
+
 from ..filters.parsing import Filter, parse_filter
 from ..indexes.conversions import Conversion
 from ..indexes.index_fields import RESOLVED_FIELD_BYTES_MAX, IndexField

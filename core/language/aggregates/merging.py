@@ -4,8 +4,9 @@ from collections.abc import Iterable, Sequence
 from decimal import ROUND_HALF_EVEN, Context, Decimal
 from typing import Any
 
-from ...errors import Incomplete, InvalidRequest, Reason
-from ...proto.ringhold.v1.aggregates_pb2 import AggregateGroup, AggregatePart
+from ringhold.api.errors import Incomplete, InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregateGroup, AggregatePart
+
 from ..indexes.conversions import Conversion
 from ..slicing import Sliced
 from .aggregations import Aggregation, Function, Measure

@@ -4,8 +4,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, TypeAlias
 
+from ...text.wording import worded
 from ..arguments import check_bool, check_str, wrong_type
-from ..wording import worded
 from .aggregations import Aggregation, Field, Function, Measure, check_sizes, invalid_aggregate
 
 Measures: TypeAlias = Mapping[str, Mapping[str, Any]]

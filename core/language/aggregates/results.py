@@ -7,7 +7,8 @@ from typing import Any
 
 from msgspec import Raw
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..indexes.conversions import Conversion
 from ..slicing import Result, Sliced, finished
 from .aggregations import Field

@@ -7,7 +7,8 @@ from decimal import Context, Decimal, Inexact, InvalidOperation
 from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
-from ...errors import InvalidRequest
+from ringhold.api.errors import InvalidRequest
+
 from ..filters.documents import decoded
 from ..indexes.conversions import Conversion, convert_text, day_of
 from ..indexes.time_zones import TimeZone

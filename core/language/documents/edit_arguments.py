@@ -8,8 +8,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from ...errors import InvalidRequest
-from ...proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
 from ..arguments import Duration, check_bool, check_str, python_scalars, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones

@@ -15,9 +15,10 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
-from ...errors import InvalidRequest, Reason, format_key
-from ...limits import KIB
-from ...proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
 from ..filters.parsing import NAMED_ZONES_MAX, Filter, parse_filter
 from ..indexes.conversions import NUMBER_CHARACTERS_MAX as CONVERTED_CHARACTERS_MAX
 from ..indexes.conversions import OPERAND_ZONE_REMEDY, ZONE_REMEDY, Conversion, convert_text

@@ -13,8 +13,9 @@ from enum import StrEnum
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from ...errors import InvalidRequest, Reason
-from ...limits import TTL_MS_MAX
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import TTL_MS_MAX
+
 from ..indexes.index_values import (
     COMPOUND,
     TYPED_START,

@@ -185,7 +185,7 @@ def _brackets(text: bytes) -> bytes:
 def masked(text: bytes) -> Sliced[bytes]:
     r"""Strict JSON for a text that is not too deep. Raises BrokenJson.
 
-    >>> from ringhold.api._internal.slicing import finished
+    >>> from ringhold.core.language.slicing import finished
     >>> finished(masked(rb'[NaN, "NaN", "\ud83d"]'))
     b'["\\u0000nan", "NaN", "\\u0000d83d"]'
     """

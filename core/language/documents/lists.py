@@ -12,8 +12,9 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 from msgspec import Raw
 
-from ...errors import InvalidRequest
-from ...limits import KIB
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.limits import KIB
+
 from ..filters.documents import decoded
 from ..filters.evaluation import CONVERSION_WORK
 from ..filters.parsing import CONVERSIONS, ConditionParser, Filter, parse_json

@@ -12,8 +12,9 @@ from typing import Protocol, TypeAlias
 import msgspec
 from msgspec import Raw
 
-from ...errors import InvalidRequest, Reason, format_key
-from ...limits import MIB
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.api.limits import MIB
+
 from ..slicing import NEEDS_MEMORY, Result, Sliced, Surcharge, finished
 from ..values.paths import PATH_BYTES_MAX, names_of, next_member, position_of
 from .json_texts import (

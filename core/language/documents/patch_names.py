@@ -10,9 +10,10 @@ from typing import NamedTuple
 
 from msgspec import Raw
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
+from ...text.wording import worded
 from ..slicing import Sliced, finished
-from ..wording import worded
 from .merge_patch import Patcher, TooMuchWork, check_patch
 
 MONGODB_UPDATES = {

@@ -7,9 +7,10 @@ from typing import Any
 
 import msgspec
 
-from ...errors import InvalidRequest, Reason, format_key
-from ...limits import KIB
-from ...proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
 from ..filters.documents import decoded
 from ..filters.parsing import ConditionParser, parse_json
 from ..slicing import finished

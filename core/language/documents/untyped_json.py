@@ -13,7 +13,8 @@ from typing import Any
 
 import msgspec
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..arguments import to_bytes
 from .json_texts import DEPTH_MAX
 from .json_values import dumped_model, encode_json, places_in, to_json_types

@@ -70,7 +70,7 @@ class FieldReader:
     def read(self, value: bytes) -> Sliced[Document | None]:
         """Decodes a record. None unless it is a JSON object that an index with the latest rules would read.
 
-        >>> from ringhold.api._internal.slicing import finished
+        >>> from ringhold.core.language.slicing import finished
         >>> finished(FieldReader([("a", "b")]).read(b'{"a": {"b": 1.10}, "c": NaN}'))
         {'a': {'b': Decimal('1.10')}}
         """

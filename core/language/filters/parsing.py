@@ -15,8 +15,9 @@ from uuid import UUID
 
 import msgspec
 
-from ...errors import InvalidRequest, Reason
-from ...limits import KIB
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import KIB
+
 from ..arguments import python_scalar, wrong_type
 from ..documents.json_texts import DEPTH_MAX, is_too_deep
 from ..documents.json_values import NAN, missing_values_in, to_json_types

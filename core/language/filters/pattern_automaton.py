@@ -13,7 +13,8 @@ from itertools import product
 from math import inf
 from typing import Any, NamedTuple, TypeAlias
 
-from ...limits import MIB
+from ringhold.api.limits import MIB
+
 from ..slicing import WORK_PER_STEP, Sliced
 from .pattern_characters import END, FINAL_NEWLINE, START, Assertion, CharacterSet, case_variants, kind_of
 from .pattern_syntax import Instruction, Operation, PatternProgram

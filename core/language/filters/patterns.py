@@ -9,8 +9,9 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
-from ...errors import InvalidRequest, Reason
-from ...limits import MIB
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import MIB
+
 from ..slicing import WORK_PER_STEP, Sliced, Surcharge
 from .pattern_automaton import SCANNED_PER_WORK, Automaton, LimitedWork, SharedWork, build_automaton
 from .pattern_characters import VARIANTS_OF_ASCII

@@ -10,7 +10,8 @@ from decimal import Decimal
 from enum import StrEnum
 from uuid import UUID
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from .caseless import folded
 from .time_zones import TimeZone
 

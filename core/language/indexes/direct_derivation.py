@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 import msgspec
 from msgspec import Raw
 
-from ...errors import InvalidRequest
-from ...limits import KIB
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.limits import KIB
+
 from ..documents.json_texts import is_too_deep
 from .field_values import (
     MISSING_MEMBER,

@@ -16,7 +16,8 @@ import msgspec
 from msgspec import Raw
 from msgspec.structs import astuple
 
-from ...errors import InvalidRequest
+from ringhold.api.errors import InvalidRequest
+
 from ..documents.json_texts import unmasked
 from ..slicing import Sliced
 from .caseless import FOLDING_WORK_FACTOR

@@ -11,7 +11,8 @@ from itertools import chain, count
 from math import ceil
 from typing import TYPE_CHECKING, Self
 
-from ...errors import InvalidRequest, Reason, format_key
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+
 from .index_fields import IndexField, invalid_definition
 
 if TYPE_CHECKING:

@@ -11,7 +11,8 @@ from itertools import groupby
 import msgspec
 from msgspec import Raw
 
-from ...limits import KIB
+from ringhold.api.limits import KIB
+
 from ..documents.json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_too_deep, masked
 from ..slicing import Sliced, finished
 from .direct_derivation import DirectDeriver

@@ -8,7 +8,8 @@ import re
 from dataclasses import dataclass, replace
 from typing import Self
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..documents.json_texts import is_strict, is_too_deep
 from ..values.paths import (
     NAME,

@@ -22,7 +22,8 @@ from enum import IntEnum
 from typing import TypeAlias
 from uuid import UUID
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..arguments import Text, python_scalar, to_bytes, wrong_type
 from ..subclasses import base_value
 

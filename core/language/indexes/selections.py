@@ -2,8 +2,9 @@
 
 from copy import copy
 
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+
 from .index_values import TYPED_START
 
 

@@ -7,7 +7,8 @@ The result is the `order_by` of a request: one string per field, with a leading 
 import re
 from collections.abc import Mapping
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..arguments import wrong_type
 from .index_definitions import FIELDS_MAX
 from .index_fields import split_field_list
@@ -16,7 +17,7 @@ GAP_CAUSES = (
     "[] and NaN match $ne: null but have no index entry, and the index may have missed such a value. Rebuild the index "
     "if no record without an entry has an array or NaN there or exceeds 64 KiB"
 )
-"""Why an index does not serve `$ne: null`, and when a rebuild helps (node/statemachine/index_gaps.py)."""
+"""Why an index does not serve `$ne: null`, and when a rebuild helps (node/state/statemachine/index_gaps.py)."""
 
 SCANS_AFTER_INDEX = "this query scans all records under its prefix once the index runs out"
 ABSENT_SORT_FIELD = "no matching record has the sort field"

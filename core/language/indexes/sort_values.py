@@ -38,7 +38,7 @@ class SortValues:
     def of(self, value: bytes, *, descending: bool, selected: Callable[[list[Row]], list[Row]] = list) -> Sliced[bytes]:
         """A record's sort key. Of several, the first `selected` one counts. Raises NotIndexable as an index would.
 
-        >>> from ringhold.api._internal.slicing import finished
+        >>> from ringhold.core.language.slicing import finished
         >>> values = SortValues((IndexField.parse("a"), IndexField.parse("b")), frozenset({1}))
         >>> records = [b'{"a": 1, "b": 1}', b'{"a": 1, "b": 2}', b'{"b": 3}']
         >>> sorted(records, key=lambda each: finished(values.of(each, descending=False)))

@@ -10,7 +10,8 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from itertools import pairwise
 
-from ...errors import InvalidRequest, Reason
+from ringhold.api.errors import InvalidRequest, Reason
+
 from ..values.paths import names_of, values_at
 from .index_fields import IndexField
 from .index_values import INVERTED_BYTES

@@ -11,7 +11,8 @@ from functools import partial
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from ...errors import InvalidRequest
+from ringhold.api.errors import InvalidRequest
+
 from ..indexes.caseless import folded
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text, start_of_day
 from ..indexes.time_zones import TimeZone

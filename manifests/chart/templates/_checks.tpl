@@ -32,7 +32,7 @@
 {{- end -}}
 {{- end }}
 
-{{/* The milliseconds of a duration such as 1m30s, as api/_internal/durations.py reads it. Empty for anything else. */}}
+{{/* The milliseconds of a duration such as 1m30s, as core/text/durations.py reads it. Empty for anything else. */}}
 {{- define "ringhold.milliseconds" -}}
 {{- $part := "[0-9]{1,8}(\\.[0-9]{1,6})?(ms|[smhd])" -}}
 {{- if regexMatch (printf "^(%s){1,5}$" $part) . -}}

@@ -4,7 +4,7 @@ import asyncio
 import time
 from typing import Protocol
 
-from ...api._internal.host.system import now_s
+from ringhold.core.host.system import now_s
 
 
 def wall_clock_ms() -> int:

@@ -15,7 +15,8 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from ...api._internal.host.system import descriptors_max
+from ringhold.core.host.system import descriptors_max
+
 from ..memory_budget import MemoryBudget
 from .clock import Clock
 from .events import EventLog

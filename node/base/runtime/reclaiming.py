@@ -10,7 +10,8 @@ import os
 import platform
 from collections.abc import Callable
 
-from ...api.limits import MIB
+from ringhold.api.limits import MIB
+
 from ..memory_budget import resident_bytes
 from .clock import Clock
 

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Sequence
 from types import FrameType
 
-from ...api._internal.host.system import IS_POSIX, unblock_signal
+from ringhold.core.host.system import IS_POSIX, unblock_signal
 
 SIGNAL_EXIT_CODE_BASE = 128
 """The exit code of a process that a signal ended is this plus the number of the signal, as in shells."""

@@ -6,8 +6,8 @@ is too low, or the disk or the processor is slow. No result depends on either. S
 A `Sliced` generator yields the work since its last yield, or NEEDS_MEMORY before it takes a large record apart.
 Write a long computation as such a generator, and run it with `await with_pauses(steps)` or with `yield from` in
 another one. In a plain loop, call `Slice.spend` for each item or use `in_portions`. Methods that return
-their result at once, such as `Filter.matches`, are for clients: tests/unit/runtime/test_slices.py fails if a node calls
-one or drives a generator by hand.
+their result at once, such as `Filter.matches`, are for clients: tests/unit/node/base/runtime/test_slices.py fails if a
+node calls one or drives a generator by hand.
 
 Derive every slice size from WORK_PER_SLICE, using `per_slice(price)` for items that are handled in one call.
 tests/test_tidy.py enforces this. Messages, log entries and engine writes cannot pause, and have their own size limits.
@@ -18,7 +18,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from typing import TypeVar
 
-from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, Result, Sliced
+from ringhold.core.language.slicing import NEEDS_MEMORY, WORK_PER_SLICE, Result, Sliced
+
 from .event_loop import next_slice
 
 SLICE_S_MAX = 0.005

@@ -12,8 +12,9 @@ from pathlib import Path
 
 from aiohttp import ClientError, ClientSession, ClientTimeout, DummyCookieJar, TCPConnector
 
-from ...api._internal.backoff import growing_pauses_s
-from ...api._internal.host.files import read_at_most
+from ringhold.core.host.files import read_at_most
+from ringhold.core.wire.backoff import growing_pauses_s
+
 from ..runtime.clock import Clock
 from .policy import (
     MalformedAnswer,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
-from ...ring.node import first_process_name
+from ringhold.ring.node import first_process_name
 
 NUMBER_MAX = 2**31 - 1
 POD_NAME = re.compile(r"(?P<set>.+)-(?P<ordinal>0|[1-9][0-9]{0,8})")

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Protocol, TypeAlias
 
-from ...api.errors import RingholdError
+from ringhold.api.errors import RingholdError
+
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.supervisor import Supervisor
@@ -30,7 +31,7 @@ be scaled away again. Higher: each pod of a rollout takes longer if a network po
 
 
 class QuorumGuard(Protocol):
-    """Finds out whether groups would lose their quorum without this node. See node/admin/stop_guard.py."""
+    """Finds out whether groups would lose their quorum without this node. See node/control/admin/stop_guard.py."""
 
     async def wait_until_safe(self) -> None:
         """Return once no group needs this node, or after a bound. Unless this is cancelled, the node must then stop."""
@@ -40,7 +41,7 @@ class QuorumGuard(Protocol):
 
 
 class SelfDecommission(Protocol):
-    """Decommissions this node, or cancels that. Each call may be cancelled and repeated. See node/rebalance/."""
+    """Decommissions this node, or cancels that. Each call may be cancelled and repeated. See control/rebalance/."""
 
     @property
     def is_member(self) -> bool:

@@ -17,9 +17,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from ...api._internal.host.durability import make_directory, write_durably
-from ...api._internal.host.files import read_pem
-from ...api._internal.wire.addresses import is_host
+from ringhold.core.host.durability import make_directory, write_durably
+from ringhold.core.host.files import read_pem
+from ringhold.core.text.addresses import is_host
+
 from .credentials import current_time
 from .errors import CertificateError
 from .subject import AUTHORITY_URI, Subject, authority_uri, cluster_server_name, node_server_name

@@ -11,7 +11,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from ...api._internal.host.files import read_pem
+from ringhold.core.host.files import read_pem
+
 from .errors import CertificateError
 from .subject import Subject, cluster_server_name, node_server_name
 

@@ -13,9 +13,10 @@ from typing import Any
 
 import grpc
 
-from ...api._internal.wire.channels import ChannelTls, open_channel
-from ...gossip.http import HttpTls
-from ...ring.node import first_process_name
+from ringhold.core.wire.channels import ChannelTls, open_channel
+from ringhold.gossip.http import HttpTls
+from ringhold.ring.node import first_process_name
+
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .credentials import Credentials, TlsFiles, current_time, is_valid_for, load_credentials, read_files

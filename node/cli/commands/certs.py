@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api._internal.durations import duration_of
-from ....api.cli.declarations import Commands, argument, option
-from ....api.cli.errors import CommandFailed, UsageError
+from ringhold.api.cli.declarations import Commands, argument, option
+from ringhold.api.views.errors import CommandFailed, UsageError
+from ringhold.core.text.durations import duration_of
 
 if TYPE_CHECKING:
-    from ...tls.creation import CertificateAuthority, CreatedCertificate
+    from ...base.tls.creation import CertificateAuthority, CreatedCertificate
 
 DAYS_MAX = 36_500
 
@@ -55,9 +55,9 @@ def create_ca(
 
     It signs the certificates of nodes and users.
     """
+    from ...base.tls.creation import create_authority
+    from ...base.tls.errors import CertificateError
     from ...config import check_name
-    from ...tls.creation import create_authority
-    from ...tls.errors import CertificateError
 
     try:
         created = create_authority(folder, check_name(cluster), days)
@@ -121,9 +121,9 @@ def create_user(
 @contextmanager
 def authority(folder: Path, name: str, cluster: str | None) -> "Iterator[CertificateAuthority]":
     """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
+    from ...base.tls.creation import CertificateAuthority
+    from ...base.tls.errors import CertificateError
     from ...config import check_name
-    from ...tls.creation import CertificateAuthority
-    from ...tls.errors import CertificateError
 
     try:
         check_name(name)

@@ -4,9 +4,10 @@ import json
 
 import typer
 
-from ....api.cli.declarations import Commands
-from ....api.cli.options import Output
-from ....api.cli.output import OutputFormat, show
+from ringhold.api.cli.declarations import Commands
+from ringhold.api.cli.options import Output
+from ringhold.api.views.output import OutputFormat, show
+
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")

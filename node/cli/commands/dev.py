@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from ....api._internal.listing import count_text
-from ....api.cli.declarations import Commands, option
-from ....api.cli.errors import CommandFailed, ExitCode, UsageError, cannot_read, check_nodes_run_here
+from ringhold.api.cli.declarations import Commands, option
+from ringhold.api.views.errors import CommandFailed, ExitCode, UsageError, cannot_read, check_nodes_run_here
+from ringhold.core.text.listing import count_text
 
 if TYPE_CHECKING:
     from ...local.children import LocalNode
@@ -102,10 +102,10 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
 
     Raises CommandFailed if it belongs to another command, has another number of nodes, or one that a node would reject.
     """
-    from ...datadir.directory import IDENTITY_FILE, DataDirectory
-    from ...datadir.mix_ups import refusal_for_dev
-    from ...datadir.ownership import check_user
-    from ...storage.directory_lock import FolderError
+    from ...state.datadir.directory import IDENTITY_FILE, DataDirectory
+    from ...state.datadir.mix_ups import refusal_for_dev
+    from ...state.datadir.ownership import check_user
+    from ...state.storage.directory_lock import FolderError
 
     if given is None:
         with tempfile.TemporaryDirectory(prefix="ringhold-dev-") as folder:

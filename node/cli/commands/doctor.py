@@ -2,10 +2,11 @@
 
 import typer
 
-from ....api.cli.declarations import Commands
-from ....api.cli.errors import check_nodes_run_here
-from ....api.cli.options import ClientOptions, Output
-from ....api.cli.output import OutputFormat
+from ringhold.api.cli.declarations import Commands
+from ringhold.api.cli.options import ClientOptions, Output
+from ringhold.api.views.errors import check_nodes_run_here
+from ringhold.api.views.output import OutputFormat
+
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")

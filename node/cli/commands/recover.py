@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
-from ....api.cli.declarations import Commands, argument, examples, option
-from ....api.cli.errors import UsageError, check_nodes_run_here
+from ringhold.api.cli.declarations import Commands, argument, examples, option
+from ringhold.api.views.errors import UsageError, check_nodes_run_here
 
 Unsafe = Annotated[bool, option("--unsafe", "Carry out the recovery. If omitted, only shows what it would do.")]
 RestartEmpty = Annotated[
@@ -61,8 +61,8 @@ def recover(
         return
     if not data_dir:
         raise UsageError("give --data-dir for each surviving node (see `ringhold recover --help`)")
-    from ...datadir.ownership import preserving_access, reading_directories
-    from ...quorum_recovery.application import delete_plan, find_unfinished_plan, store_plan
+    from ...control.quorum_recovery.application import delete_plan, find_unfinished_plan, store_plan
+    from ...state.datadir.ownership import preserving_access, reading_directories
     from ..recovering import (
         apply_to_nodes,
         confirm,
@@ -96,8 +96,8 @@ def inspect_directory(data_dir: OneDirectory) -> None:
 
     Changes nothing.
     """
-    from ...datadir.ownership import reading_directories
-    from ...quorum_recovery.documents import encode_document, join_documents
+    from ...control.quorum_recovery.documents import encode_document, join_documents
+    from ...state.datadir.ownership import reading_directories
     from ..recovering import locked_nodes, report_about, with_further_processes
 
     with locked_nodes(with_further_processes([data_dir]), reading_directories) as nodes:
@@ -115,7 +115,7 @@ def make_plan(
 
     What may be lost is shown on stderr. Changes nothing.
     """
-    from ...quorum_recovery.documents import encode_document
+    from ...control.quorum_recovery.documents import encode_document
     from ..recovering import new_plan, print_plan, read_reports, require_unsafe
 
     plan = new_plan([report for path in reports for report in read_reports(path)], restart_empty)
@@ -132,7 +132,7 @@ def apply_plan(
 
     It is safe to apply a plan again.
     """
-    from ...quorum_recovery.application import is_plan_pending
+    from ...control.quorum_recovery.application import is_plan_pending
     from ..recovering import apply_to_nodes, confirm, locked_nodes, print_plan, read_plan, with_further_processes
 
     plan = read_plan(plan_file)
@@ -153,7 +153,7 @@ def salvage_partition(
 
     Changes no record. Names each record that can't be read, and then exits with code 1.
     """
-    from ...datadir.ownership import reading_directories
+    from ...state.datadir.ownership import reading_directories
     from ..recovering import locked_nodes, print_salvaged, with_further_processes
 
     with locked_nodes(with_further_processes([data_dir]), reading_directories) as nodes:
@@ -174,8 +174,8 @@ def trust_node(
     import asyncio
     import secrets
 
-    from ...own_records.rebuilt_engine import LOST_DISKS_PAGE
-    from ...quorum_recovery.trust import trust_directory
+    from ...control.quorum_recovery.trust import trust_directory
+    from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
     from ..recovering import locked_nodes
 
     if not unsafe:

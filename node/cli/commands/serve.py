@@ -6,10 +6,11 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
-from ....api._internal.wording import IS_COMMAND_LINE
-from ....api.cli.declarations import Commands
-from ....api.cli.errors import CommandFailed, check_nodes_run_here
-from ...runtime.signals import exit_on_signals, interrupt_at_end_of_stdin
+from ringhold.api.cli.declarations import Commands
+from ringhold.api.views.errors import CommandFailed, check_nodes_run_here
+from ringhold.core.text.wording import IS_COMMAND_LINE
+
+from ...base.runtime.signals import exit_on_signals, interrupt_at_end_of_stdin
 from ..setting_flags import CommandWithSettings, ConfigFile, given_flags
 
 app = Commands("Nodes")
@@ -46,14 +47,15 @@ def serve(
         interrupt_at_end_of_stdin()
     if supervised:
         serve_for_supervisor()
-    from ...datadir.mix_ups import refusal_for_serve
+    from ...state.datadir.mix_ups import refusal_for_serve
     from ..settings import given_settings, make_config
 
     given = given_settings(given_flags(context), config_file)
     config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
     if refusal := refusal_for_serve(config.data_dir, seeds=config.seeds, bootstrap_expect=config.bootstrap_expect):
         raise CommandFailed(refusal)
-    from ....api._internal.local.locks import wait_for_unused_node
+    from ringhold.core.local.locks import wait_for_unused_node
+
     from ...logs import configure_logs
     from ...process.supervision import run_machine
 
@@ -77,8 +79,8 @@ def serve_for_supervisor() -> NoReturn:
 def run_and_exit(run: Coroutine[Any, Any, int]) -> NoReturn:
     import asyncio
 
+    from ...base.runtime.event_loop import NodeEventLoop
     from ...process.startup import StartupError
-    from ...runtime.event_loop import NodeEventLoop
 
     try:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:

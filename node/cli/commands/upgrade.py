@@ -6,10 +6,10 @@ See docs/operate/upgrade-older.md.
 from pathlib import Path
 from typing import Annotated
 
-from ....api.cli.declarations import Commands, argument, option
-from ....api.cli.errors import CommandFailed, UsageError, check_nodes_run_here
-from ....api.cli.options import Output
-from ....api.cli.output import OutputFormat
+from ringhold.api.cli.declarations import Commands, argument, option
+from ringhold.api.cli.options import Output
+from ringhold.api.views.errors import CommandFailed, UsageError, check_nodes_run_here
+from ringhold.api.views.output import OutputFormat
 
 app = Commands("Nodes")
 
@@ -47,10 +47,10 @@ def upgrade(
     check_nodes_run_here()
     if revert and delete_old:
         raise UsageError("give only one of --revert and --delete-old")
-    from ...storage.checksums import Damaged
-    from ...storage.directory_lock import FolderError
-    from ...storage.engine import EngineFailed
-    from ...storage.opening import EngineUnavailable
+    from ...state.storage.checksums import Damaged
+    from ...state.storage.directory_lock import FolderError
+    from ...state.storage.engine import EngineFailed
+    from ...state.storage.opening import EngineUnavailable
     from ...upgrade.directories import UpgradeRefused, locked_directories
     from ..upgrading import UpgradeDialog, delete_old_files, revert_directories, upgrade_directories
 

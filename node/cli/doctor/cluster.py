@@ -5,19 +5,20 @@ import time
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from functools import partial
 
-from ....api._internal.indexes.time_zones import changed_zones
-from ....api._internal.open_nodes import CLOSING_ADVICE, open_nodes_text
-from ....api._internal.wire.old_clusters import check_level
-from ....api.cli.errors import error_message
-from ....api.cli.options import ClientOptions
-from ....api.cli.output import size_text
-from ....api.cli.views.cluster import open_names
-from ....api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
-from ....api.client._core.declared_indexes import outdated_text
-from ....api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
-from ....ring.hashing import hashed_part
-from ....ring.placement import partition_shortage
-from ...admin.health_advice import HEALTH_ADVICE, advice_by_reason
+from ringhold.api.cli.options import ClientOptions
+from ringhold.api.client import Client, ClusterStatus, ClusterTopology, NodeActivity, NodeStatus, UnreachableNode
+from ringhold.api.client._core.declared_indexes import outdated_text
+from ringhold.api.errors import AccessDenied, InvalidRequest, Reason, RingholdError, Unsupported, format_key
+from ringhold.api.views.cluster import open_names
+from ringhold.api.views.errors import error_message
+from ringhold.api.views.output import size_text
+from ringhold.core.language.indexes.time_zones import changed_zones
+from ringhold.core.text.open_nodes import CLOSING_ADVICE, open_nodes_text
+from ringhold.core.wire.old_clusters import check_level
+from ringhold.ring.hashing import hashed_part
+from ringhold.ring.placement import partition_shortage
+
+from ...control.admin.health_advice import HEALTH_ADVICE, advice_by_reason
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 from .risks import check_backups, check_certificate_files, check_hosts, check_tokens, check_zones
 

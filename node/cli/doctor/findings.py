@@ -9,10 +9,10 @@ from typing import Literal, NamedTuple
 from rich.console import RenderableType
 from rich.table import Table
 
-from ....api._internal.listing import count_text
-from ....api._internal.wire.addresses import parse_address
-from ....api.cli.errors import runnable
-from ....api.cli.output import OutputFormat, OutputView, show, stacked, styled, tab_separated
+from ringhold.api.views.errors import runnable
+from ringhold.api.views.output import OutputFormat, OutputView, show, stacked, styled, tab_separated
+from ringhold.core.text.addresses import parse_address
+from ringhold.core.text.listing import count_text
 
 EXIT_CODES = {"ok": 0, "warning": 1, "failure": 2}
 STYLES = {"ok": "green", "note": "yellow", "warning": "yellow", "failure": "bold red"}

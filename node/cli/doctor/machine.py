@@ -13,21 +13,19 @@ from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
 
-from .... import __version__
-from ....api._internal.host import system
-from ....api._internal.local.locks import is_locked
-from ....api._internal.wire.addresses import parse_address
-from ....api.cli.errors import CommandFailed
-from ....api.cli.output import size_text
-from ....gossip.cluster_secrets import ClusterSecrets
+from ringhold import __version__
+from ringhold.api.views.errors import CommandFailed
+from ringhold.api.views.output import size_text
+from ringhold.core.host import system
+from ringhold.core.local.locks import is_locked
+from ringhold.core.text.addresses import parse_address
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+
+from ...base.memory_budget import OVER_LIMIT_ADVICE, over_limit_text
+from ...base.runtime.descriptors import without_reserve
+from ...base.tls.credentials import is_valid_for
+from ...base.tls.errors import CertificateError
 from ...config import NodeConfig
-from ...datadir.cluster_secret import SECRET_FILE, ClusterSecretError, read_cluster_secrets
-from ...datadir.directory import IDENTITY_FILE, LOCK_FILE, Identity, clone_advice, read_identity, rename_text
-from ...datadir.disk_space import reserve_in_bytes
-from ...datadir.mix_ups import refusal_for_serve
-from ...datadir.ownership import command_as, identity_status, is_foreign
-from ...datadir.process_directories import member_directories
-from ...memory_budget import OVER_LIMIT_ADVICE, over_limit_text
 from ...process import pure_protobuf
 from ...process.division import (
     DivisionRefused,
@@ -38,14 +36,17 @@ from ...process.division import (
     usable_cores,
 )
 from ...process.startup import StartupError, check_interpreter, check_new_engine, open_tls, secret_file
-from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
-from ...storage.directory_lock import FolderError, folder_error
-from ...storage.opening import EngineUnavailable, rocksdb_install_advice
-from ...storage.permissions import denial_text, inaccessible_file, is_accessible, user_text
-from ...storage.synced_position import POSITION_FILE
-from ...tls.credentials import is_valid_for
-from ...tls.errors import CertificateError
+from ...state.datadir.cluster_secret import SECRET_FILE, ClusterSecretError, read_cluster_secrets
+from ...state.datadir.directory import IDENTITY_FILE, LOCK_FILE, Identity, clone_advice, read_identity, rename_text
+from ...state.datadir.disk_space import reserve_in_bytes
+from ...state.datadir.mix_ups import refusal_for_serve
+from ...state.datadir.ownership import command_as, identity_status, is_foreign
+from ...state.datadir.process_directories import member_directories
+from ...state.storage.directory_lock import FolderError, folder_error
+from ...state.storage.opening import EngineUnavailable, rocksdb_install_advice
+from ...state.storage.permissions import denial_text, inaccessible_file, is_accessible, user_text
+from ...state.storage.synced_position import POSITION_FILE
 from ..settings import given_settings, make_config
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 from .node_user import NodeUser, acting_as, find_node_user

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from ...config import NodeConfig
-from ...datadir.directory import LOCK_FILE
-from ...datadir.ownership import identity_status
-from ...storage.permissions import account_name
+from ...state.datadir.directory import LOCK_FILE
+from ...state.datadir.ownership import identity_status
+from ...state.storage.permissions import account_name
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,11 +8,12 @@ from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
-from ....api._internal.listing import listed
-from ....api._internal.wire.addresses import parse_address
-from ....api.cli.views.cluster import uptime_text
-from ....api.client import ClusterStatus, ClusterTopology, Node, NodeStatus
-from ....ring.node import first_process_name
+from ringhold.api.client import ClusterStatus, ClusterTopology, Node, NodeStatus
+from ringhold.api.views.cluster import uptime_text
+from ringhold.core.text.addresses import parse_address
+from ringhold.core.text.listing import listed
+from ringhold.ring.node import first_process_name
+
 from .findings import DAY_S, Finding
 
 BACKUP_AGE_S_MAX = 2 * DAY_S

@@ -8,22 +8,23 @@ import asyncio
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 
-from ....gossip.authentication import RequestSender
-from ....gossip.cluster_secrets import ClusterSecrets
-from ....gossip.core.member import Member, MemberState
-from ....gossip.core.messages import Ping
-from ....gossip.core.wire import WireError, decode, encode, route_of
-from ....gossip.http import ClusterGuard, HttpGossipTransport
-from ....gossip.ports import GossipRequestFailed, IncompatiblePeer
-from ....ring.node import NodeDescriptor, first_process_name
+from ringhold.gossip.authentication import RequestSender
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.gossip.core.messages import Ping
+from ringhold.gossip.core.wire import WireError, decode, encode, route_of
+from ringhold.gossip.http import ClusterGuard, HttpGossipTransport
+from ringhold.gossip.ports import GossipRequestFailed, IncompatiblePeer
+from ringhold.ring.node import NodeDescriptor, first_process_name
+
+from ...base.tls.node_tls import NodeTls
+from ...cluster.membership.contact_failures import UNREACHABLE_ADVICE, unreachable_text
+from ...cluster.membership.formation import FORMATION_ROUTE, FormationState
 from ...config import NodeConfig
-from ...datadir.directory import Identity, random_node_id
-from ...membership.contact_failures import UNREACHABLE_ADVICE, unreachable_text
-from ...membership.formation import FORMATION_ROUTE, FormationState
+from ...control.rebalance.hostnames import SAME_HOSTNAME_ADVICE, same_hostname_text
 from ...process.environment import node_settings
-from ...rebalance.hostnames import SAME_HOSTNAME_ADVICE, same_hostname_text
 from ...server.listeners import AddressUnavailable, bind
-from ...tls.node_tls import NodeTls
+from ...state.datadir.directory import Identity, random_node_id
 from .findings import CONNECT_S_MAX, Finding, connection_problems
 
 CALL_BACK_S_MAX = 3.0

@@ -11,19 +11,20 @@ import asyncio
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from ...api._internal.backoff import growing_pauses_s
-from ...gossip.core.member import Member, MemberState
-from ...gossip.core.wire import WireError, decode
-from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ...ring.placement import initial_topology
-from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeRecord, NodeState, Topology
-from ..context import NodeSettings
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
-from ..own_records.starts import ProcessIncarnation
-from ..own_records.topology_store import TopologyStore
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ringhold.core.wire.backoff import growing_pauses_s
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.gossip.core.wire import WireError, decode
+from ringhold.gossip.ports import GossipRequestFailed, GossipTransport
+from ringhold.ring.placement import initial_topology
+from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeRecord, NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
+from ...context import NodeSettings
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ...state.own_records.starts import ProcessIncarnation
+from ...state.own_records.topology_store import TopologyStore
 from .contact_failures import UNREACHABLE_ADVICE, ContactFailures, unreachable_text
 from .formation import (
     FORMATION_ROUTE,

@@ -3,25 +3,33 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from ...api._internal.proximity import Proximity
-from ...gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
-from ...gossip.core.events import ForgetPeer, PersistPeer, ReportChange, ReportConflict, ReportOldDisk, ReportRefusal
-from ...gossip.core.member import Member, MemberState
-from ...gossip.core.membership import Membership
-from ...gossip.core.wire import encode
-from ...gossip.ports import GossipTransport as GossipExchange
-from ...ring.placement import eligible_count, partition_shortage
-from ...ring.topology import NodeRecord, NodeState, Topology
-from ..context import NodeContext
-from ..own_records.known_members import KnownMembers, load_known_members
-from ..own_records.reported_positions import ReportedPosition, ReportedPositions
-from ..own_records.starts import ProcessIncarnation, earlier_start, load_starts, save_start
+from ringhold.core.wire.proximity import Proximity
+from ringhold.gossip.agent import GossipAgent, GossipEvent, GossipFailed, GossipMessageFailed
+from ringhold.gossip.core.events import (
+    ForgetPeer,
+    PersistPeer,
+    ReportChange,
+    ReportConflict,
+    ReportOldDisk,
+    ReportRefusal,
+)
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.gossip.core.membership import Membership
+from ringhold.gossip.core.wire import encode
+from ringhold.gossip.ports import GossipTransport as GossipExchange
+from ringhold.ring.placement import eligible_count, partition_shortage
+from ringhold.ring.topology import NodeRecord, NodeState, Topology
+
+from ...base.runtime.histogram import Histogram
+from ...context import NodeContext
+from ...state.own_records.known_members import KnownMembers, load_known_members
+from ...state.own_records.reported_positions import ReportedPosition, ReportedPositions
+from ...state.own_records.starts import ProcessIncarnation, earlier_start, load_starts, save_start
+from ...state.storage.checksums import Damaged
+from ...state.storage.replica_records import hosted_groups
+from ...state.storage.sequenced import EngineProgress
 from ..peers.incarnations import NONCE_BITS, Incarnations, OldDiskReported, lacks_reported, nonce_with_checksum
 from ..peers.transport import PeerAddress
-from ..runtime.histogram import Histogram
-from ..storage.checksums import Damaged
-from ..storage.replica_records import hosted_groups
-from ..storage.sequenced import EngineProgress
 from .bootstrap import Bootstrap, own_member
 from .contact_failures import ContactFailures
 from .feature_levels import PIN_ROUTE, FeatureLevels, PinLevel

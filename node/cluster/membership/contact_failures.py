@@ -7,12 +7,13 @@ before it believes in it. See docs/operate/troubleshoot.md, "A node cannot join"
 
 from collections.abc import Iterable
 
-from ...gossip.core.member import Member, MemberState
-from ...gossip.ports import IncompatiblePeer, OtherCluster
-from ...ring.node import NodeDescriptor, first_process_name
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.gossip.ports import IncompatiblePeer, OtherCluster
+from ringhold.ring.node import NodeDescriptor, first_process_name
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
 from .gossip_refusal_log import REASON_LENGTH_MAX
 
 CALL_BACK_S_MAX = 10.0

@@ -12,10 +12,11 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from ...gossip.core.wire import WireError, decode, encode
-from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ...ring.node import NodeDescriptor, NodeId
-from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+from ringhold.gossip.core.wire import WireError, decode, encode
+from ringhold.gossip.ports import GossipRequestFailed, GossipTransport
+from ringhold.ring.node import NodeDescriptor, NodeId
+from ringhold.ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+
 from .formation import FORMATION_ROUTE, FormationState
 
 PIN_ROUTE = "pin-level"

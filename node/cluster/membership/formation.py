@@ -11,9 +11,10 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from ...ring.node import NodeDescriptor, process_name
-from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ringhold.ring.node import NodeDescriptor, process_name
+from ringhold.ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN
+
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 from .standalone import is_same_machine, joiner_refusal
 
 FORMATION_ROUTE = "formation"

@@ -1,8 +1,8 @@
 """Logs what other machines have sent over gossip and this node has refused."""
 
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
 
 REASON_LENGTH_MAX = 300
 """Characters of a reason that are logged. The other machine may have determined a part of its text."""

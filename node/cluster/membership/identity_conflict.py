@@ -4,11 +4,12 @@ The message of each error tells the operator what has happened and what to do. A
 other process already refuse this one (see `Incarnations`).
 """
 
-from ...gossip.core.member import Member, MemberState
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
-from ..own_records.reported_positions import ReportedPosition
-from ..own_records.starts import ProcessIncarnation
-from ..storage.synced_position import POSITION_FILE
+from ringhold.gossip.core.member import Member, MemberState
+
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ...state.own_records.reported_positions import ReportedPosition
+from ...state.own_records.starts import ProcessIncarnation
+from ...state.storage.synced_position import POSITION_FILE
 
 OLD_DISK_HELP = (
     "The data directory is a copy or an old state of the disk, perhaps a restored backup, or a copy of it has run in "

@@ -15,9 +15,10 @@ release on all nodes, so serving does not wait for it. See docs/internals/cluste
 import asyncio
 from collections.abc import Iterable
 
-from ...gossip.core.wire import WireError, decode
-from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ...ring.topology import FEATURE_LEVEL_MIN, TOPOLOGY_BYTES_MAX, InvalidTopology, Topology
+from ringhold.gossip.core.wire import WireError, decode
+from ringhold.gossip.ports import GossipRequestFailed, GossipTransport
+from ringhold.ring.topology import FEATURE_LEVEL_MIN, TOPOLOGY_BYTES_MAX, InvalidTopology, Topology
+
 from .formation import FORMATION_ROUTE, REQUEST_NEWEST, TOPOLOGY_ROUTE, FormationState
 
 REQUEST_TIMEOUT_S = 2.0

@@ -12,9 +12,10 @@ import asyncio
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ...gossip.core.wire import WireError, decode
-from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, Topology
+from ringhold.gossip.core.wire import WireError, decode
+from ringhold.gossip.ports import GossipRequestFailed, GossipTransport
+from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, Topology
+
 from .formation import FORMATION_ROUTE, REQUEST_NEWEST, TOPOLOGY_ROUTE, FormationState
 
 SEARCH_S_MAX = 2.0

@@ -9,9 +9,10 @@ A *machine* is all the processes of one `ringhold serve`. See docs/internals/clu
 
 from collections.abc import Iterable, Sequence
 
-from ...ring.node import NodeDescriptor, first_process_name
-from ...ring.topology import NodeRecord, NodeState, Topology
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ringhold.ring.node import NodeDescriptor, first_process_name
+from ringhold.ring.topology import NodeRecord, NodeState, Topology
+
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 
 SEEDS_ADVISED_MAX = 3
 

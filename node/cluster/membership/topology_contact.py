@@ -9,10 +9,11 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ...ring.topology import Topology
-from ..runtime.clock import Clock
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.clock import Clock
 
 LEASE_S = 5.0
 """How long rules count as current after the node has asked for them. Higher: a revoked token works for longer on a

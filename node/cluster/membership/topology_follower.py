@@ -4,9 +4,10 @@ import asyncio
 import math
 from collections.abc import Callable, Sequence
 
-from ...gossip.core.member import Member
-from ..own_records.topology_store import TopologyStore
-from ..runtime.clock import Clock
+from ringhold.gossip.core.member import Member
+
+from ...base.runtime.clock import Clock
+from ...state.own_records.topology_store import TopologyStore
 from .bootstrap import Bootstrap
 
 RETRY_S = 0.2

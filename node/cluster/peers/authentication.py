@@ -19,9 +19,10 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Hello
-from ...gossip.cluster_secrets import ClusterSecrets, NotAuthenticated, is_proof, prove
-from ..tls.node_tls import NodeTls, subject_of_caller
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
+from ringhold.gossip.cluster_secrets import ClusterSecrets, NotAuthenticated, is_proof, prove
+
+from ...base.tls.node_tls import NodeTls, subject_of_caller
 from .learned_addresses import LearnedAddresses
 from .raft_websocket import FRAME_BYTES_MAX
 from .streams import AcceptedStream, ByteStream, read_in_handshake

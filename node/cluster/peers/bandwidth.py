@@ -6,9 +6,10 @@ from contextlib import suppress
 from itertools import cycle, islice
 from math import ceil
 
-from ...api.errors import Reason
-from ...api.limits import KIB, too_large
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.api.errors import Reason
+from ringhold.api.limits import KIB, too_large
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+
 from .exchange import Exchange, RequestLost, RequestNotSent
 
 TEST_S = 2.0

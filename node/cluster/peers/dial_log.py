@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from operator import itemgetter
 
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
 from .transport import Unreachable
 
 WARN_AFTER_S = 3.0

@@ -23,8 +23,8 @@ from functools import partial
 from math import inf
 from typing import Protocol
 
-from ...api.errors import Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import Reason
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Failure,
     Frame,
     PackedCommands,
@@ -33,8 +33,9 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ..runtime.batching import coalesce
-from ..runtime.supervisor import Supervisor
+
+from ...base.runtime.batching import coalesce
+from ...base.runtime.supervisor import Supervisor
 from .links import Carrier, Links
 from .packed_calls import (
     PACKED_ROWS_ID,

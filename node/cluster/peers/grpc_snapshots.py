@@ -12,9 +12,10 @@ from dataclasses import dataclass, field
 import grpc
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
-from ..runtime.supervisor import Supervisor
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+from ringhold.core.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled
+
+from ...base.runtime.supervisor import Supervisor
 from .peer_methods import PeerMethod, call_peer
 from .streams import AcceptedStream, ByteStream
 from .transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused, SnapshotServer

@@ -13,13 +13,14 @@ from typing import TypeAlias
 
 from xxhash import xxh3_64_intdigest
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
-from ...gossip.core.member import GENERATION_MAX
-from ..own_records.reported_positions import ReportedPosition, ReportedPositions
-from ..own_records.starts import UNKNOWN_NONCE, EarlierStart, ProcessIncarnation, earlier_start
-from ..raft.validation import InvalidMessage
-from ..storage.sequenced import EngineProgress
-from ..storage.synced_position import NO_POSITION, EnginePosition
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, Hello
+from ringhold.gossip.core.member import GENERATION_MAX
+
+from ...state.own_records.reported_positions import ReportedPosition, ReportedPositions
+from ...state.own_records.starts import UNKNOWN_NONCE, EarlierStart, ProcessIncarnation, earlier_start
+from ...state.raft.validation import InvalidMessage
+from ...state.storage.sequenced import EngineProgress
+from ...state.storage.synced_position import NO_POSITION, EnginePosition
 
 NONCE_BITS = 53
 NONCE_CHECKSUM_BITS = 24

@@ -10,11 +10,12 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from math import inf
 
-from ...api._internal.wire.addresses import is_dns_name, is_ip, join_address, parse_address
-from ...gossip.config import BODY_BYTES_MAX
-from ...gossip.ports import GossipRequestFailed, GossipTransport
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.core.text.addresses import is_dns_name, is_ip, join_address, parse_address
+from ringhold.gossip.config import BODY_BYTES_MAX
+from ringhold.gossip.ports import GossipRequestFailed, GossipTransport
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
 
 CHECK_INTERVAL_S = 5.0
 """The interval between two calls to an IP address at which no node was found, or a connection has failed."""

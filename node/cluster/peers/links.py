@@ -16,11 +16,12 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from math import ceil, inf
 
-from ...api._internal.backoff import longest_pause_s
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ...gossip.alignment import aligned_pause_s
-from ..raft.support import HEARTBEAT_INTERVAL_S, SUPPORT_S, LinkState
-from ..runtime.clock import Clock
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ringhold.core.wire.backoff import longest_pause_s
+from ringhold.gossip.alignment import aligned_pause_s
+
+from ...base.runtime.clock import Clock
+from ...state.raft.support import HEARTBEAT_INTERVAL_S, SUPPORT_S, LinkState
 
 CHECK_INTERVAL_S = HEARTBEAT_INTERVAL_S
 """Silence is counted in checks, not in seconds: after a pause of this process, messages wait in its sockets."""

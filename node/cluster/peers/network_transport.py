@@ -25,13 +25,14 @@ from aiohttp import ClientSession
 from aiohttp.web import RouteDef
 from google.protobuf.message import DecodeError
 
-from ...api._internal.backoff import longest_pause_s
-from ...api._internal.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled, reconnection
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
-from ...gossip.cluster_secrets import NotAuthenticated
-from ...ring.topology import FEATURE_LEVEL_MIN
-from ..raft.validation import InvalidMessage, check_heartbeat
-from ..runtime.supervisor import Supervisor
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
+from ringhold.core.wire.backoff import longest_pause_s
+from ringhold.core.wire.channels import ChannelTls, keepalive, open_async_channel, raise_if_cancelled, reconnection
+from ringhold.gossip.cluster_secrets import NotAuthenticated
+from ringhold.ring.topology import FEATURE_LEVEL_MIN
+
+from ...base.runtime.supervisor import Supervisor
+from ...state.raft.validation import InvalidMessage, check_heartbeat
 from .authentication import Authenticator, Opening
 from .dial_log import DialLog
 from .grpc_snapshots import SnapshotSenders, fetch_chunks

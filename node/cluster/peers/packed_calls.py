@@ -8,7 +8,7 @@ creating a NamedTuple would cost a Python call. exchange.py sends and serves the
 from collections.abc import Callable
 from typing import Any, Protocol, TypeAlias
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     PackedOutcomes,
     PackedRows,
     ProposeRequest,

@@ -12,8 +12,9 @@ from typing import Protocol
 
 import msgspec
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftFrame, RaftMessage
-from ..runtime.supervisor import Supervisor
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftFrame, RaftMessage
+
+from ...base.runtime.supervisor import Supervisor
 from .links import Carrier, FrameNumbers, Links
 from .send_queues import FrameBudget, SendQueue, SendQueues
 from .transport import Session

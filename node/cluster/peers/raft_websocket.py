@@ -28,9 +28,10 @@ from aiohttp import (
     web,
 )
 
-from ...gossip.http import HttpTls
-from ..runtime.eager_task import raise_failure
-from ..tls.credentials import uris_in
+from ringhold.gossip.http import HttpTls
+
+from ...base.runtime.eager_task import raise_failure
+from ...base.tls.credentials import uris_in
 
 RAFT_PATH = "/raft/v1"
 KIND_PARAMETER = "kind"

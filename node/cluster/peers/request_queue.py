@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, Literal, TypeAlias, TypeVar
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, PackedCommands, PackedReads, Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, PackedCommands, PackedReads, Reply, Request
+
 from .links import FrameNumbers
 from .packed_calls import PACKED_ROWS_ID, PackedCall, PackedOutcome, outcome_columns, row_columns
 from .send_queues import FrameBudget, SendQueue

@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, RaftFrame
-from ..runtime.supervisor import Supervisor
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, RaftFrame
+
+from ...base.runtime.supervisor import Supervisor
 from .transport import Session, SessionEnded
 
 FrameKind = TypeVar("FrameKind", Frame, RaftFrame)

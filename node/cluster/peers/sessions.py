@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from ..context import NodeContext
+from ...context import NodeContext
 from .exchange import Exchange, ExchangeConfig, RequestServer
 from .links import LinkChanged, Links
 from .packed_calls import PackedServer

@@ -15,10 +15,11 @@ import grpc
 from aiohttp import ClientConnectorError, ClientSSLError
 from google.protobuf.message import DecodeError
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame
-from ...gossip.cluster_secrets import NotAuthenticated
-from ..own_records.starts import ProcessIncarnation
-from ..raft.validation import InvalidMessage
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame
+from ringhold.gossip.cluster_secrets import NotAuthenticated
+
+from ...state.own_records.starts import ProcessIncarnation
+from ...state.raft.validation import InvalidMessage
 from .raft_websocket import RaftWebSocket
 from .transport import FrameKind, SessionEnded
 

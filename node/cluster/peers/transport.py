@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol, TypeAlias, TypeVar
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, RaftFrame, SnapshotChunk, SnapshotRequest
 
 FrameKind = TypeVar("FrameKind", Frame, RaftFrame)
 FrameKind_contra = TypeVar("FrameKind_contra", Frame, RaftFrame, contravariant=True)

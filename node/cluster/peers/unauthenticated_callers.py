@@ -4,9 +4,9 @@ import re
 from functools import lru_cache
 from urllib.parse import unquote
 
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
 
 GRPC_ADDRESS = re.compile(r"ipv[46]:(.*):\d+")
 

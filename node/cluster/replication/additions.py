@@ -17,16 +17,17 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_64_digest
 
-from ...api._internal.indexes.index_derivation import Deriver
-from ...api._internal.slicing import Sliced
-from ...api.errors import Overloaded, Reason
-from ...api.limits import KIB
-from ..runtime.clock import Clock
-from ..statemachine import cost
-from ..statemachine.derivation import additions_to
-from ..statemachine.encoding import with_derived
-from ..statemachine.expiry import expiry_time_ms
-from ..statemachine.operations import (
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.api.limits import KIB
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.slicing import Sliced
+
+from ...base.runtime.clock import Clock
+from ...state.statemachine import cost
+from ...state.statemachine.derivation import additions_to
+from ...state.statemachine.encoding import with_derived
+from ...state.statemachine.expiry import expiry_time_ms
+from ...state.statemachine.operations import (
     ENTRIES,
     PRECISE_CONFLICTS,
     PREDECESSOR,
@@ -40,10 +41,10 @@ from ..statemachine.operations import (
     with_addition,
     wrap_command,
 )
-from ..statemachine.quotas import FullQuotas
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
-from ..storage.checksums import Damaged
+from ...state.statemachine.quotas import FullQuotas
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.rehearsal import PatchingRehearsal, Rehearsal
+from ...state.storage.checksums import Damaged
 from .pending import Applied, CommandAdmission, CommandId, only_copy_damaged
 from .predictions import Predictions
 from .preparations import Steps

@@ -21,20 +21,21 @@ from typing import NamedTuple, TypeAlias
 
 import msgspec
 
-from ...api.limits import KIB, MIB
-from ..raft.replica import Replica
-from ..raft.states import CommittedEntry
-from ..runtime.clock import Clock
-from ..runtime.slices import COMMANDS_S_MAX, Slice
-from ..statemachine.contract import StateMachine, UnknownCommand
-from ..statemachine.cost import SLICE_WORK_MAX
-from ..statemachine.index_rows import changed_index_keys
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.staged import StagedBatch
-from ..storage import keyspace
-from ..storage.checksums import Damaged
-from ..storage.cold_reads import ColdReadDetector
-from ..storage.engine import Engine, WriteBatch
+from ringhold.api.limits import KIB, MIB
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.slices import COMMANDS_S_MAX, Slice
+from ...state.raft.replica import Replica
+from ...state.raft.states import CommittedEntry
+from ...state.statemachine.contract import StateMachine, UnknownCommand
+from ...state.statemachine.cost import SLICE_WORK_MAX
+from ...state.statemachine.index_rows import changed_index_keys
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.staged import StagedBatch
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged
+from ...state.storage.cold_reads import ColdReadDetector
+from ...state.storage.engine import Engine, WriteBatch
 from .pending import PendingCommand
 from .raft_storage import delete_compacted
 from .usage_counters import UsageCounters

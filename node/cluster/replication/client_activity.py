@@ -7,8 +7,9 @@ counters, once in each round of heartbeats, which adds nothing to the path of a 
 from collections.abc import Callable
 from math import inf
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ..raft.support import HEARTBEAT_INTERVAL_S
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+
+from ...state.raft.support import HEARTBEAT_INTERVAL_S
 from .pacer import IDLE_AFTER_S, Pacer
 
 PEER_REPORT_S = 3 * HEARTBEAT_INTERVAL_S

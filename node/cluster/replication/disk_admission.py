@@ -15,18 +15,19 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple
 
-from ...api._internal.wire.commands import ANCHOR_WANTED
-from ...api.errors import Overloaded, Reason
-from ...api.limits import KIB
-from ..raft.replica import Replica
-from ..raft.support import DiskRoom, Support
-from ..statemachine.anchor_notes import note_name
-from ..statemachine.branches import NAMED_BYTES_MAX, READ_BYTES_MAX
-from ..statemachine.dedupe import READ_ONLY_KEPT_BYTES_MAX, may_drop_rows
-from ..statemachine.encoding import split_expiry
-from ..statemachine.evaluation import Refused, to_plain_operation
-from ..statemachine.history import KEEPING_HISTORY
-from ..statemachine.operations import (
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.api.limits import KIB
+from ringhold.core.wire.commands import ANCHOR_WANTED
+
+from ...state.raft.replica import Replica
+from ...state.raft.support import DiskRoom, Support
+from ...state.statemachine.anchor_notes import note_name
+from ...state.statemachine.branches import NAMED_BYTES_MAX, READ_BYTES_MAX
+from ...state.statemachine.dedupe import READ_ONLY_KEPT_BYTES_MAX, may_drop_rows
+from ...state.statemachine.encoding import split_expiry
+from ...state.statemachine.evaluation import Refused, to_plain_operation
+from ...state.statemachine.history import KEEPING_HISTORY
+from ...state.statemachine.operations import (
     CHECK,
     DELETE_RANGE,
     READ,
@@ -39,11 +40,11 @@ from ..statemachine.operations import (
     parse_command,
     split_transaction,
 )
-from ..statemachine.patches import OtherBase
-from ..statemachine.rehearsal import is_refused_delete
-from ..storage.checksums import verify_checksum
-from ..storage.engine import Reader
-from ..storage.keyspace import Bounds, row_key, row_ranges
+from ...state.statemachine.patches import OtherBase
+from ...state.statemachine.rehearsal import is_refused_delete
+from ...state.storage.checksums import verify_checksum
+from ...state.storage.engine import Reader
+from ...state.storage.keyspace import Bounds, row_key, row_ranges
 from .leader_transfer import LeaderTransfers
 from .pending import DiskFullForNow
 

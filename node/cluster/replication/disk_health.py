@@ -10,9 +10,10 @@ from math import inf
 from statistics import median_high, median_low
 from typing import Any
 
-from ...ring.topology import Topology
-from ..raft.replica import Replica
-from ..raft.support import Support
+from ringhold.ring.topology import Topology
+
+from ...state.raft.replica import Replica
+from ...state.raft.support import Support
 from .events import DiskHealthChanged, DiskState
 
 SAMPLES = 9

@@ -7,10 +7,10 @@ second row has the difference, the lag. See docs/internals/consensus.md#log-time
 
 from collections.abc import Callable, Mapping
 
-from ..raft.clock_readings import LOG_TIME_MS_MAX, ClockReading, decode_readings, encode_readings
-from ..raft.replica import Replica
-from ..runtime.clock import Clock
-from ..storage.checksums import Damaged, add_checksum, verify_checksum
+from ...base.runtime.clock import Clock
+from ...state.raft.clock_readings import LOG_TIME_MS_MAX, ClockReading, decode_readings, encode_readings
+from ...state.raft.replica import Replica
+from ...state.storage.checksums import Damaged, add_checksum, verify_checksum
 from .log_clocks import CLOCKS_KEY
 from .pending import PendingCommand
 

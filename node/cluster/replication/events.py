@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
-from ..raft.configuration import Configuration
-from ..statemachine.topology import TopologyWritten
+from ...state.raft.configuration import Configuration
+from ...state.statemachine.topology import TopologyWritten
 
 
 @dataclass(frozen=True, slots=True)

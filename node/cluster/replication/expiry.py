@@ -10,13 +10,14 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import Overloaded, Unavailable
-from ..raft.replica import Replica
-from ..statemachine.contract import StateMachine
-from ..statemachine.operations import CHECK, Command, encode_operation
-from ..statemachine.records import RecordStateMachine
-from ..storage.engine import Engine
+from ringhold.api.errors import Overloaded, Unavailable
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+
+from ...state.raft.replica import Replica
+from ...state.statemachine.contract import StateMachine
+from ...state.statemachine.operations import CHECK, Command, encode_operation
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.engine import Engine
 from .pending import AnchorOutOfRange, Applied, PendingCommand
 from .proposals import Proposals
 from .replicas import ReplicaSet

@@ -8,19 +8,20 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from math import ceil
 
-from ...api.errors import Reason
-from ...api.limits import too_large
-from ..raft.support import DRIFT_MAX
-from ..runtime.clock import Clock
-from ..statemachine.contract import StateMachine
-from ..statemachine.expiry import ReadTime, expiry_time_ms
-from ..statemachine.locks import Locks
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.skipped_versions import versions_may_return
-from ..storage import keyspace
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.cold_reads import ColdReadDetector
-from ..storage.engine import Engine, EngineView, WriteBatch
+from ringhold.api.errors import Reason
+from ringhold.api.limits import too_large
+
+from ...base.runtime.clock import Clock
+from ...state.raft.support import DRIFT_MAX
+from ...state.statemachine.contract import StateMachine
+from ...state.statemachine.expiry import ReadTime, expiry_time_ms
+from ...state.statemachine.locks import Locks
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.skipped_versions import versions_may_return
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.cold_reads import ColdReadDetector
+from ...state.storage.engine import Engine, EngineView, WriteBatch
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,

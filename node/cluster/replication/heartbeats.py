@@ -1,6 +1,6 @@
 """Heartbeats between nodes: one for each pair of nodes, on behalf of all groups.
 
-A heartbeat renews the sender's support for the peer (node/raft/support.py). It also detects replicas that miss
+A heartbeat renews the sender's support for the peer (node/state/raft/support.py). It also detects replicas that miss
 something: it contains a digest of the positions of all groups that the sender leads and the receiver replicates. If the
 receiver computes the same digest, it has everything that the sender had. If the digests differ twice in a row, the
 receiver says so, and the sender probes its followers there. See docs/internals/consensus.md.
@@ -12,9 +12,10 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ..raft.replica import Replica
-from ..raft.support import Support
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+
+from ...state.raft.replica import Replica
+from ...state.raft.support import Support
 
 _POSITION = Struct(">IQQQ").pack  # group, term, last index, commit index
 

@@ -8,11 +8,12 @@ import asyncio
 from contextlib import suppress
 from math import inf
 
-from ...api.errors import Overloaded, Unavailable
-from ...ring.topology import Topology
-from ..statemachine.history import History, Terms, terms_in
-from ..statemachine.operations import Command
-from ..statemachine.records import RecordStateMachine
+from ringhold.api.errors import Overloaded, Unavailable
+from ringhold.ring.topology import Topology
+
+from ...state.statemachine.history import History, Terms, terms_in
+from ...state.statemachine.operations import Command
+from ...state.statemachine.records import RecordStateMachine
 from .pending import AnchorOutOfRange, Applied, NotLeader
 from .proposals import Proposals
 from .replicas import ReplicaSet

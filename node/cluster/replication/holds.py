@@ -9,7 +9,7 @@ members go on. See docs/internals/backup.md.
 import asyncio
 from dataclasses import dataclass, field
 
-from ..raft.replica import QueuedCommand
+from ...state.raft.replica import QueuedCommand
 from .pending import CommandAdmission, PendingCommand
 from .replicas import ReplicaSet
 from .write_loop import WriteLoop

@@ -2,17 +2,18 @@
 
 from collections.abc import Iterable, Sequence
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ...ring.topology import SYSTEM_GROUP
-from ..raft.log import Entry
-from ..raft.messages import APPEND
-from ..raft.replica import Replica
-from ..raft.support import Support
-from ..raft.validation import InvalidMessage, decode_entries
-from ..runtime.clock import Clock
-from ..runtime.log_limit import LogRateLimit
-from ..statemachine.contract import UnknownCommand
-from ..statemachine.records import parse_commands
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.log_limit import LogRateLimit
+from ...state.raft.log import Entry
+from ...state.raft.messages import APPEND
+from ...state.raft.replica import Replica
+from ...state.raft.support import Support
+from ...state.raft.validation import InvalidMessage, decode_entries
+from ...state.statemachine.contract import UnknownCommand
+from ...state.statemachine.records import parse_commands
 from .client_activity import ClientActivity
 from .events import (
     ReplicaStatusChanged,

@@ -9,13 +9,14 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 
-from ...api.errors import Overloaded, Unavailable
-from ...api.proto.ringhold.internal.v1.peer_pb2 import AbandonedInstant
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ..raft.support import Support
-from ..statemachine.backup_commands import encode_backup_command
-from ..statemachine.instants import SWEPT_ROWS_MAX
-from ..statemachine.records import RecordStateMachine
+from ringhold.api.errors import Overloaded, Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import AbandonedInstant
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+
+from ...state.raft.support import Support
+from ...state.statemachine.backup_commands import encode_backup_command
+from ...state.statemachine.instants import SWEPT_ROWS_MAX
+from ...state.statemachine.records import RecordStateMachine
 from .pending import AnchorOutOfRange, Applied
 from .proposals import Proposals
 from .replicas import ReplicaSet

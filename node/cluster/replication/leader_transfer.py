@@ -10,10 +10,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple, TypeVar
 
-from ...ring.topology import NodeState, Topology
-from ..raft.replica import Replica
-from ..raft.states import Ready
-from ..raft.support import Support
+from ringhold.ring.topology import NodeState, Topology
+
+from ...state.raft.replica import Replica
+from ...state.raft.states import Ready
+from ...state.raft.support import Support
 from .link_health import LinkHealth
 
 DISK_FULL = "disk full"

@@ -1,8 +1,8 @@
 """Logs gained and lost leaderships. They often change together, so changes within half a second share one log event."""
 
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.supervisor import Supervisor
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.supervisor import Supervisor
 
 LOG_DELAY_S = 0.5
 """Changes within this time share one log event."""

@@ -7,7 +7,7 @@ See docs/internals/consensus.md#leaders-with-slow-links.
 
 from math import inf
 
-from ..raft.support import SYNCS_PER_RESPONSE, Support
+from ...state.raft.support import SYNCS_PER_RESPONSE, Support
 from .disk_health import FORGET_S, RECOVERY_S_MAX
 
 QUEUED_S = 0.3

@@ -4,12 +4,13 @@ import random
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from functools import cache
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ...gossip.alignment import aligned_pause_s
-from ...ring.topology import SYSTEM_GROUP, Topology
-from ..raft.replica import Replica
-from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
-from ..runtime.clock import Clock
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ringhold.gossip.alignment import aligned_pause_s
+from ringhold.ring.topology import SYSTEM_GROUP, Topology
+
+from ...base.runtime.clock import Clock
+from ...state.raft.replica import Replica
+from ...state.raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from .client_activity import ClientActivity
 from .events import QuorumContactChanged
 from .heartbeats import Heartbeats

@@ -12,21 +12,22 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NamedTuple
 
-from ...api.errors import Overloaded, Reason, RingholdError
-from ...api.limits import KIB
-from ..runtime.clock import Clock
-from ..statemachine.dedupe import SHARE_FACTOR
-from ..statemachine.encoding import split_expiry
-from ..statemachine.expiry import expiry_time_ms
-from ..statemachine.locks import LockName, Locks, Wanted, wanted_locks
-from ..statemachine.operations import DELETE_RANGE, ParsedCommand
-from ..statemachine.parts import DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_PARTS_MAX, Part, Parts
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.staged import StagedBatch
-from ..statemachine.steps import ENDING_KINDS
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import WriteBatch
-from ..storage.keyspace import row_key
+from ringhold.api.errors import Overloaded, Reason, RingholdError
+from ringhold.api.limits import KIB
+
+from ...base.runtime.clock import Clock
+from ...state.statemachine.dedupe import SHARE_FACTOR
+from ...state.statemachine.encoding import split_expiry
+from ...state.statemachine.expiry import expiry_time_ms
+from ...state.statemachine.locks import LockName, Locks, Wanted, wanted_locks
+from ...state.statemachine.operations import DELETE_RANGE, ParsedCommand
+from ...state.statemachine.parts import DECISIONS_MAX, PREPARED_BYTES_MAX, PREPARED_PARTS_MAX, Part, Parts
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.staged import StagedBatch
+from ...state.statemachine.steps import ENDING_KINDS
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import WriteBatch
+from ...state.storage.keyspace import row_key
 from .pending import WAIT_SHARE, AnchorOutOfRange, Applied, NotLeader, keys_locked
 from .replicas import ReplicaSet
 

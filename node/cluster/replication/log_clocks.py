@@ -7,12 +7,13 @@ restart loses at most the sum of both intervals, which must stay below a second 
 from collections.abc import Callable
 from math import inf
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ..raft.clock_readings import decode_readings, encode_readings
-from ..raft.replica import Replica
-from ..raft.support import Support
-from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.keyspace import node_key
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+
+from ...state.raft.clock_readings import decode_readings, encode_readings
+from ...state.raft.replica import Replica
+from ...state.raft.support import Support
+from ...state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ...state.storage.keyspace import node_key
 from .expiry import TIME_INTERVAL_S, expiring
 from .pending import PendingCommand
 from .replicas import ReplicaSet

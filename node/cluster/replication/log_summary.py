@@ -8,11 +8,12 @@ not know it has used the directory since. It has the checksum of its last entry,
 
 from itertools import pairwise
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import LogSummary
-from ..raft.log import Log
-from ..storage import keyspace
-from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, decode_message
-from ..storage.engine import Engine, WriteBatch
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogSummary
+
+from ...state.raft.log import Log
+from ...state.storage import keyspace
+from ...state.storage.checksums import HEADER_BYTES, Damaged, add_checksum, decode_message
+from ...state.storage.engine import Engine, WriteBatch
 
 LOG_BYTES_MAX = 1 << 62
 

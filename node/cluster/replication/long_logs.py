@@ -6,10 +6,10 @@ docs/internals/consensus.md.
 
 from collections.abc import Sequence
 
-from ..datadir.disk_space import MOVE_FLOOR_PERCENT, Reserve
-from ..raft.replica import Replica
-from ..raft.retention import LogRoom, Retention
-from ..storage.engine import WriteBatch
+from ...state.datadir.disk_space import MOVE_FLOOR_PERCENT, Reserve
+from ...state.raft.replica import Replica
+from ...state.raft.retention import LogRoom, Retention
+from ...state.storage.engine import WriteBatch
 from .log_summary import put_summary
 from .pending import PendingCommand
 from .replicas import ReplicaSet

@@ -7,10 +7,11 @@ decides whether the change is safe at all. See docs/internals/cluster.md.
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from ...ring.topology import Topology
-from ..raft.configuration import Configuration, VoterChange, promote_first
-from ..raft.replica import Replica
-from ..runtime.clock import Clock
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.clock import Clock
+from ...state.raft.configuration import Configuration, VoterChange, promote_first
+from ...state.raft.replica import Replica
 from .leader_transfer import LeaderTransfers
 from .pending import PendingCommand
 from .spread import Spread

@@ -9,10 +9,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from math import inf
 
-from ...api.errors import Overloaded, Unavailable
-from ..statemachine.dedupe import EVICTIONS_PER_SWEEP, NEARLY_FULL_RATIO, first_kept_minute
-from ..statemachine.operations import OUTCOME_SWEEP
-from ..statemachine.records import RecordStateMachine
+from ringhold.api.errors import Overloaded, Unavailable
+
+from ...state.statemachine.dedupe import EVICTIONS_PER_SWEEP, NEARLY_FULL_RATIO, first_kept_minute
+from ...state.statemachine.operations import OUTCOME_SWEEP
+from ...state.statemachine.records import RecordStateMachine
 from .events import OutcomeTableNearlyFull
 from .pending import AnchorOutOfRange, Applied
 from .proposals import Proposals

@@ -6,13 +6,14 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ...api.errors import DataLoss, Overloaded, Reason
-from ...api.limits import KIB
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..datadir.disk_space import Reserve
-from ..runtime.backlog_limit import BacklogLimit
-from ..runtime.histogram import Histogram
-from ..storage.checksums import Damaged
+from ringhold.api.errors import DataLoss, Overloaded, Reason
+from ringhold.api.limits import KIB
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...base.runtime.backlog_limit import BacklogLimit
+from ...base.runtime.histogram import Histogram
+from ...state.datadir.disk_space import Reserve
+from ...state.storage.checksums import Damaged
 from .command_latency import CommandLatency
 from .commit_stages import CommitStages, EntryTimes
 

@@ -14,16 +14,17 @@ from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_intdigest
 
-from ...api._internal.slicing import Sliced
-from ...api.limits import MIB
-from ..runtime.clock import Clock
-from ..statemachine.encoding import Verdict, split_expiry
-from ..statemachine.locks import Locks
-from ..statemachine.operations import PATCH_KINDS, Operation, is_transaction
-from ..statemachine.rehearsal import Rehearsal
-from ..storage.checksums import verify_checksum
-from ..storage.engine import Reader
-from ..storage.keyspace import row_key
+from ringhold.api.limits import MIB
+from ringhold.core.language.slicing import Sliced
+
+from ...base.runtime.clock import Clock
+from ...state.statemachine.encoding import Verdict, split_expiry
+from ...state.statemachine.locks import Locks
+from ...state.statemachine.operations import PATCH_KINDS, Operation, is_transaction
+from ...state.statemachine.rehearsal import Rehearsal
+from ...state.storage.checksums import verify_checksum
+from ...state.storage.engine import Reader
+from ...state.storage.keyspace import row_key
 from .pending import Applied, CommandId
 
 FOLLOWED_S = 2.0

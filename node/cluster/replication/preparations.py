@@ -16,11 +16,12 @@ from functools import partial
 from math import inf
 from typing import TypeAlias
 
-from ...api._internal.slicing import Sliced
-from ...api.errors import Overloaded, Reason, RingholdError
-from ..runtime.clock import Clock
-from ..runtime.slices import COMMANDS_S_MAX, IterationSlice, Slice
-from ..statemachine.operations import Operation
+from ringhold.api.errors import Overloaded, Reason, RingholdError
+from ringhold.core.language.slicing import Sliced
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.slices import COMMANDS_S_MAX, IterationSlice, Slice
+from ...state.statemachine.operations import Operation
 from .lock_queues import pass_on
 from .pending import AnchorOutOfRange, Applied, CommandAdmission, CommandId, NotLeader, keys_locked
 from .replicas import ReplicaSet

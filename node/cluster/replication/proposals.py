@@ -21,17 +21,18 @@ from typing import NamedTuple
 from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
-from ...api.errors import Overloaded, Reason, Unavailable
-from ...ring.topology import SYSTEM_GROUP
-from ..raft.replica import QueuedCommand, Replica
-from ..raft.support import Support
-from ..runtime.clock import Clock
-from ..statemachine import cost
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
-from ..statemachine.encoding import Verdict, encode_outcome
-from ..statemachine.evaluation import written_content
-from ..statemachine.locks import wanted_locks
-from ..statemachine.operations import (
+from ringhold.api.errors import Overloaded, Reason, Unavailable
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.clock import Clock
+from ...state.raft.replica import QueuedCommand, Replica
+from ...state.raft.support import Support
+from ...state.statemachine import cost
+from ...state.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
+from ...state.statemachine.encoding import Verdict, encode_outcome
+from ...state.statemachine.evaluation import written_content
+from ...state.statemachine.locks import wanted_locks
+from ...state.statemachine.operations import (
     SET,
     Command,
     Operation,
@@ -40,9 +41,9 @@ from ..statemachine.operations import (
     parse_operations,
     wrap_command,
 )
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.steps import ENDING_KINDS
-from ..storage.checksums import Damaged
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.steps import ENDING_KINDS
+from ...state.storage.checksums import Damaged
 from .additions import Preparer, begin_repair
 from .disk_admission import DiskAdmission, disk_full_error, is_trial, must_fit_above_reserve
 from .holds import Holds

@@ -4,16 +4,23 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, LogSummary, ReplicaRecord
-from ..raft.configuration import Configuration
-from ..raft.entry_sizes import EntrySizes
-from ..raft.log import Entry, EntryUnavailable, Log, sizes_after
-from ..raft.states import RecoveredReplica, Writes
-from ..storage import keyspace
-from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, decode_message
-from ..storage.engine import Engine, WriteBatch
-from ..storage.replica_records import HEALTHY
-from ..storage.scanning import scan_all
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
+    GroupState,
+    HardState,
+    LogEntry,
+    LogSummary,
+    ReplicaRecord,
+)
+
+from ...state.raft.configuration import Configuration
+from ...state.raft.entry_sizes import EntrySizes
+from ...state.raft.log import Entry, EntryUnavailable, Log, sizes_after
+from ...state.raft.states import RecoveredReplica, Writes
+from ...state.storage import keyspace
+from ...state.storage.checksums import HEADER_BYTES, Damaged, add_checksum, decode_message
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.replica_records import HEALTHY
+from ...state.storage.scanning import scan_all
 from .log_summary import load_summary
 
 ENTRIES_PER_RANGE_MIN = 64

@@ -12,21 +12,22 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil, inf
 
-from ...api._internal.slicing import WORK_PER_STEP
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_iteration
-from ..runtime.slices import Slice
-from ..statemachine.contract import StateMachine
-from ..statemachine.cost import entries_in
-from ..statemachine.encoding import NUMBER_BYTES, SIZE_BYTES
-from ..statemachine.sizes import CONTENT_AT, ENTRIES_AT
-from ..storage.engine import Engine
-from ..storage.keyspace import PREFIX_BYTES, Kind, kind_range
-from ..storage.sampling import sample_rows
-from ..storage.space import FILL_FACTOR, row_disk_bytes
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.core.language.slicing import WORK_PER_STEP
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.event_loop import next_iteration
+from ...base.runtime.slices import Slice
+from ...state.statemachine.contract import StateMachine
+from ...state.statemachine.cost import entries_in
+from ...state.statemachine.encoding import NUMBER_BYTES, SIZE_BYTES
+from ...state.statemachine.sizes import CONTENT_AT, ENTRIES_AT
+from ...state.storage.engine import Engine
+from ...state.storage.keyspace import PREFIX_BYTES, Kind, kind_range
+from ...state.storage.sampling import sample_rows
+from ...state.storage.space import FILL_FACTOR, row_disk_bytes
 
 SAMPLED_RANGES_MIN = 2
 SAMPLED_RANGES_MAX = 64

@@ -10,26 +10,27 @@ from collections.abc import Callable, Mapping
 from math import inf
 from typing import TypeAlias
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
-from ...ring.topology import SYSTEM_GROUP
-from ..own_records.rebuilt_engine import load_rebuilt_engine
-from ..raft import messages
-from ..raft.configuration import Configuration
-from ..raft.messages import SNAPSHOT_OFFER
-from ..raft.replica import Replica
-from ..raft.states import RecoveredReplica, SnapshotMetadata
-from ..raft.support import RESTART_HOLD_S
-from ..raft.validation import InvalidMessage, check_numbers
-from ..runtime.clock import Clock
-from ..statemachine.contract import StateMachine, load_state
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.topology import TopologyStateMachine, load_topology
-from ..storage import keyspace
-from ..storage.checksums import Damaged, add_checksum
-from ..storage.engine import Engine, WriteBatch
-from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.clock import Clock
+from ...state.own_records.rebuilt_engine import load_rebuilt_engine
+from ...state.raft import messages
+from ...state.raft.configuration import Configuration
+from ...state.raft.messages import SNAPSHOT_OFFER
+from ...state.raft.replica import Replica
+from ...state.raft.states import RecoveredReplica, SnapshotMetadata
+from ...state.raft.support import RESTART_HOLD_S
+from ...state.raft.validation import InvalidMessage, check_numbers
+from ...state.statemachine.contract import StateMachine, load_state
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.topology import TopologyStateMachine, load_topology
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, add_checksum
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.range_deletion import delete_ranges
+from ...state.storage.replica_records import (
     DAMAGED,
     GONE,
     HEALTHY,

@@ -10,22 +10,23 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from math import inf
 
-from ...api._internal.slicing import WORK_PER_STEP
-from ...api.limits import MIB
-from ...gossip.alignment import aligned_pause_s
-from ..context import NodeSettings
-from ..datadir.disk_space import Reserve
-from ..raft.catch_up import DELAY_S_MAX, PACED_S
-from ..raft.log import BYTES_IN_MEMORY_MAX
-from ..raft.replica import QUIET_S_MIN, Replica
-from ..raft.states import RecoveredReplica, ReplicaConfig
-from ..raft.support import DiskRoom, Support
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_iteration
-from ..runtime.histogram import Histogram
-from ..runtime.slices import Slice
-from ..statemachine.cost import SLICE_WORK_MAX
-from ..storage.engine import Engine
+from ringhold.api.limits import MIB
+from ringhold.core.language.slicing import WORK_PER_STEP
+from ringhold.gossip.alignment import aligned_pause_s
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.event_loop import next_iteration
+from ...base.runtime.histogram import Histogram
+from ...base.runtime.slices import Slice
+from ...context import NodeSettings
+from ...state.datadir.disk_space import Reserve
+from ...state.raft.catch_up import DELAY_S_MAX, PACED_S
+from ...state.raft.log import BYTES_IN_MEMORY_MAX
+from ...state.raft.replica import QUIET_S_MIN, Replica
+from ...state.raft.states import RecoveredReplica, ReplicaConfig
+from ...state.raft.support import DiskRoom, Support
+from ...state.statemachine.cost import SLICE_WORK_MAX
+from ...state.storage.engine import Engine
 from .applier import Applier, ApplierConfig, EntryObserver
 from .client_activity import ClientActivity
 from .command_latency import CommandLatency

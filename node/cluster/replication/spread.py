@@ -8,8 +8,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 
-from ...ring.topology import Topology
-from ..raft.configuration import VoterChange, is_quorum
+from ringhold.ring.topology import Topology
+
+from ...state.raft.configuration import VoterChange, is_quorum
 
 TOLERANT_VOTERS_MIN = 3
 """A smaller group needs all its voters, wherever they are."""

@@ -9,7 +9,7 @@ The limit is the setting `sync_wait_ms_max`. docs/internals/consensus.md#group-c
 
 from math import inf
 
-from ..storage.engine import Engine
+from ...state.storage.engine import Engine
 
 CREDIT_MAX = 12
 MISS_COST = 2

@@ -1,4 +1,4 @@
-"""Counts the bytes of the records in each replica under each prefix with a quota. See node/usage/.
+"""Counts the bytes of the records in each replica under each prefix with a quota. See node/requests/usage/.
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
 leader has its figures at once. The counters are not replicated: no row of a group and no outcome depends on them. Each
@@ -16,19 +16,20 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from ...api._internal.slicing import WORK_PER_STEP
-from ...api.limits import KIB
-from ...ring.topology import SYSTEM_GROUP
-from ..own_records.saved_usage import USAGE_COUNTER_PREFIX, SavedUsageCounter
-from ..runtime.event_loop import next_slice
-from ..runtime.slices import Slice
-from ..statemachine.contract import StateMachine
-from ..statemachine.encoding import NO_INDEXES, ROW
-from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE, stored_size
-from ..statemachine.staged import StagedBatch
-from ..storage.checksums import HEADER_BYTES, add_checksum
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import PREFIX_BYTES, Kind, group_of, keys_with_prefix, row_key, row_ranges
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import WORK_PER_STEP
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.event_loop import next_slice
+from ...base.runtime.slices import Slice
+from ...state.own_records.saved_usage import USAGE_COUNTER_PREFIX, SavedUsageCounter
+from ...state.statemachine.contract import StateMachine
+from ...state.statemachine.encoding import NO_INDEXES, ROW
+from ...state.statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE, stored_size
+from ...state.statemachine.staged import StagedBatch
+from ...state.storage.checksums import HEADER_BYTES, add_checksum
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.keyspace import PREFIX_BYTES, Kind, group_of, keys_with_prefix, row_key, row_ranges
 
 ROWS_PER_READ = 128
 BYTES_PER_READ = 64 * KIB

@@ -27,7 +27,8 @@ Two kinds of *backlog* arise under heavy load. The applier's backlog has committ
 *slice*, the work between two turns of the event loop. The compaction backlog, from 0 to 1, says how far the engine is
 behind in merging its files. As it grows, leaders first refuse commands, and then the loop pauses.
 
-See docs/internals/consensus.md. The rules of Raft are in node/raft/, the changes that commands make in applier.py.
+See docs/internals/consensus.md. The rules of Raft are in node/state/raft/, the changes that commands make in
+applier.py.
 """
 
 import asyncio
@@ -37,19 +38,20 @@ from functools import partial
 from math import inf
 from typing import Protocol, TypeAlias
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ...ring.topology import SYSTEM_GROUP
-from ..raft.configuration import Configuration
-from ..raft.messages import Outbound
-from ..raft.replica import Replica
-from ..raft.states import Ready, Writes
-from ..runtime.batching import coalesce
-from ..runtime.clock import Clock
-from ..runtime.histogram import Histogram
-from ..statemachine.cost import stored_bytes
-from ..storage.cold_reads import ColdReadDetector
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import node_key
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.batching import coalesce
+from ...base.runtime.clock import Clock
+from ...base.runtime.histogram import Histogram
+from ...state.raft.configuration import Configuration
+from ...state.raft.messages import Outbound
+from ...state.raft.replica import Replica
+from ...state.raft.states import Ready, Writes
+from ...state.statemachine.cost import stored_bytes
+from ...state.storage.cold_reads import ColdReadDetector
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.keyspace import node_key
 from .applier import ROWS_REPLACED, AppliedEntry, Applier, EntryToApply, FailedGroup, prefetch_entries
 from .commit_stages import EntryTimer
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent

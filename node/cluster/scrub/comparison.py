@@ -11,13 +11,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Reply, Request
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Reply, Request
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...context import NodeContext
+from ...state.storage.engine import Row
+from ...state.storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, row_key
 from ..peers.exchange import Exchange, RequestLost, RequestNotSent
 from ..replication.replication import Replication
-from ..storage.engine import Row
-from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, row_key
 from .differences import Difference
 from .digests import LocalDigests, NotCompared, ReplicaDigest, is_single_key
 

@@ -4,10 +4,11 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ...api.errors import format_key
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ReplicaDifference
-from ...ring.topology import partition_of_group
-from ..own_records.topology_store import TopologyStore
+from ringhold.api.errors import format_key
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ReplicaDifference
+from ringhold.ring.topology import partition_of_group
+
+from ...state.own_records.topology_store import TopologyStore
 
 
 class Difference(NamedTuple):

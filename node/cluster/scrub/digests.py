@@ -13,17 +13,18 @@ from functools import partial
 
 from xxhash import xxh3_64_intdigest
 
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Failure, Reply, Request
-from ...ring.topology import SYSTEM_GROUP
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Failure, Reply, Request
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.clock import Clock
+from ...state.statemachine.contract import StateMachine
+from ...state.storage.checksums import HEADER_BYTES
+from ...state.storage.engine import Engine, Row
+from ...state.storage.keyspace import Bounds, Kind, kind_range
 from ..replication.pacer import Job
 from ..replication.replication import Replication
-from ..runtime.clock import Clock
 from ..snapshots.throttle import SnapshotThrottle
-from ..statemachine.contract import StateMachine
-from ..storage.checksums import HEADER_BYTES
-from ..storage.engine import Engine, Row
-from ..storage.keyspace import Bounds, Kind, kind_range
 from .group_checks import PORTION_BYTES_MAX, PORTION_ROWS_MAX
 from .node_checks import checksum_problem
 from .steps import LOOP_SHARE

@@ -11,24 +11,25 @@ from typing import Any, NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.slicing import Sliced
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupState
-from ..runtime.slices import Slice
-from ..statemachine.catalog import Outline, decode_catalog, load_copy
-from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, checking_work
-from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
-from ..statemachine.encoding import DERIVED, SIZE_BYTES, split_expiry
-from ..statemachine.history import decode_change
-from ..statemachine.index_rows import decode_postponed, is_postponed
-from ..statemachine.instants import decode_preserved
-from ..statemachine.parts import decode_decision, decode_part
-from ..statemachine.sizes import ENTRIES_AT
-from ..statemachine.stored_names import public_name
-from ..storage import keyspace
-from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksums
-from ..storage.engine import EngineView, Row
-from ..storage.keyspace import PREFIX_BYTES, Kind, dedupe_key, group_of, state_key
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupState
+from ringhold.core.language.slicing import Sliced
+
+from ...base.runtime.slices import Slice
+from ...state.statemachine.catalog import Outline, decode_catalog, load_copy
+from ...state.statemachine.cost import ROW_WORK, SLICE_WORK_MAX, checking_work
+from ...state.statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
+from ...state.statemachine.encoding import DERIVED, SIZE_BYTES, split_expiry
+from ...state.statemachine.history import decode_change
+from ...state.statemachine.index_rows import decode_postponed, is_postponed
+from ...state.statemachine.instants import decode_preserved
+from ...state.statemachine.parts import decode_decision, decode_part
+from ...state.statemachine.sizes import ENTRIES_AT
+from ...state.statemachine.stored_names import public_name
+from ...state.storage import keyspace
+from ...state.storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksums
+from ...state.storage.engine import EngineView, Row
+from ...state.storage.keyspace import PREFIX_BYTES, Kind, dedupe_key, group_of, state_key
 from .record_checks import check_records
 from .steps import CheckContext, DamagedPart, Decode, ScrubFinding, ScrubStep, abbreviate, check_single, parse, size_of
 from .sweep import COUNTED_KINDS, ENTRY_KINDS, Sweep, entries_end, listed_entries

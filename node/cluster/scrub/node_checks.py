@@ -8,14 +8,15 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any, TypeAlias
 
-from ...api._internal.keys import prefix_end
-from ...api._internal.slicing import Sliced, per_slice
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry, LogSummary, ReplicaRecord
-from ..storage import keyspace
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Engine, Row
-from ..storage.keyspace import Bounds, Kind
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry, LogSummary, ReplicaRecord
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.slicing import Sliced, per_slice
+
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import Engine, Row
+from ...state.storage.keyspace import Bounds, Kind
 from .progress import unread
 from .steps import CheckContext, DamagedPart, Decode, ScrubFinding, ScrubStep, check_single, occupied, parse, size_of
 

@@ -9,8 +9,8 @@ from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
-from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.keyspace import Bounds, node_key
+from ...state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ...state.storage.keyspace import Bounds, node_key
 from .differences import Difference
 
 SCRUB_KEY = node_key("scrub")

@@ -5,12 +5,13 @@ from contextlib import suppress
 from struct import Struct
 from struct import error as struct_error
 
-from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api._internal.indexes.index_derivation import Deriver, NotIndexable, ValueDeriver, deriver_of
-from ...api._internal.slicing import Sliced, per_slice
-from ..statemachine.catalog import DROPPING, Outline
-from ..statemachine.cost import decoding_work
-from ..statemachine.encoding import (
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable, ValueDeriver, deriver_of
+from ringhold.core.language.slicing import Sliced, per_slice
+
+from ...state.statemachine.catalog import DROPPING, Outline
+from ...state.statemachine.cost import decoding_work
+from ...state.statemachine.encoding import (
     DERIVED,
     EXPIRING_ROW,
     NO_INDEXES,
@@ -26,10 +27,10 @@ from ..statemachine.encoding import (
     is_valid_content,
     with_derived,
 )
-from ..statemachine.stored_names import public_name
-from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksums
-from ..storage.engine import Row
-from ..storage.keyspace import PREFIX_BYTES
+from ...state.statemachine.stored_names import public_name
+from ...state.storage.checksums import HEADER_BYTES, Damaged, verify_checksums
+from ...state.storage.engine import Row
+from ...state.storage.keyspace import PREFIX_BYTES
 from .steps import DamagedPart, ScrubFinding, abbreviate, parse
 
 FIELD_WORK = 128

@@ -12,25 +12,26 @@ from dataclasses import replace
 from functools import partial
 from typing import Protocol
 
-from ...api._internal.slicing import Sliced
-from ...api.errors import Conflict, Reason, RingholdError, Unavailable
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..context import NodeContext
-from ..own_records.saved_usage import USAGE_COUNTER_PREFIX
+from ringhold.api.errors import Conflict, Reason, RingholdError, Unavailable
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
+from ringhold.core.language.slicing import Sliced
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...base.runtime.clock import Clock
+from ...context import NodeContext
+from ...state.own_records.saved_usage import USAGE_COUNTER_PREFIX
+from ...state.storage import keyspace
+from ...state.storage.checksums import HEADER_BYTES, Damaged
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.keyspace import SWEEP_KEY, state_key
+from ...state.storage.replica_records import GONE, HEALTHY
 from ..replication.log_clocks import CLOCKS_KEY
 from ..replication.pacer import Job
 from ..replication.replicas import ReplicaSet
 from ..replication.replication import Replication
 from ..replication.write_loop import WriteLoop
-from ..runtime.clock import Clock
 from ..snapshots.throttle import SnapshotThrottle
-from ..storage import keyspace
-from ..storage.checksums import HEADER_BYTES, Damaged
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import SWEEP_KEY, state_key
-from ..storage.replica_records import GONE, HEALTHY
 from .comparison import GroupComparison, ReplicaComparison
 from .differences import difference_text
 from .group_checks import check_group, portion_rows

@@ -7,12 +7,13 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.slicing import NEEDS_PAUSE, Sliced
-from ..runtime.slices import Slice
-from ..statemachine.cost import SLICE_WORK_MAX
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import EngineView, Row
-from ..storage.keyspace import Bounds
+from ringhold.core.language.slicing import NEEDS_PAUSE, Sliced
+
+from ...base.runtime.slices import Slice
+from ...state.statemachine.cost import SLICE_WORK_MAX
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import EngineView, Row
+from ...state.storage.keyspace import Bounds
 
 KEY_BYTES_SHOWN_MAX = 64
 

@@ -12,12 +12,12 @@ from typing import Annotated, TypeAlias
 import msgspec
 from xxhash import xxh3_64_intdigest
 
-from ..statemachine.cost import ENTRY_WORK, SLICE_WORK_MAX
-from ..statemachine.encoding import DERIVED, EXPIRING_ROW, NUMBER_BYTES, SIZE_BYTES
-from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE
-from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
-from ..storage.engine import EngineView, Reader, Row
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, kind_range, prefix
+from ...state.statemachine.cost import ENTRY_WORK, SLICE_WORK_MAX
+from ...state.statemachine.encoding import DERIVED, EXPIRING_ROW, NUMBER_BYTES, SIZE_BYTES
+from ...state.statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE
+from ...state.storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
+from ...state.storage.engine import EngineView, Reader, Row
+from ...state.storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, kind_range, prefix
 from .steps import occupied, size_of
 
 ENTRY_KINDS = (Kind.INDEX, Kind.EXPIRY)

@@ -8,8 +8,8 @@ then get half of the stream. See precedence.py and docs/internals/consensus.md.
 import asyncio
 from math import inf
 
+from ...base.runtime.clock import Clock
 from ..replication.write_loop import WriteLoop
-from ..runtime.clock import Clock
 
 WRITERS_SHARE = 0.5
 """The writers' share of the chunks of an outrun transfer. Higher lengthens the transfer; at 1 it would never end."""

@@ -13,15 +13,16 @@ from struct import Struct
 from google.protobuf.message import DecodeError
 from xxhash import xxh3_64
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
-from ..statemachine.instants import LISTED_MAX
-from ..storage.checksums import Damaged, decode_message, verify_rows
-from ..storage.engine import KeyRange, Reader, Row, WriteBatch
-from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, prefix
-from ..storage.space import row_disk_bytes
-from ..storage.tables import TablePart
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+
+from ...state.raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
+from ...state.statemachine.instants import LISTED_MAX
+from ...state.storage.checksums import Damaged, decode_message, verify_rows
+from ...state.storage.engine import KeyRange, Reader, Row, WriteBatch
+from ...state.storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, prefix
+from ...state.storage.space import row_disk_bytes
+from ...state.storage.tables import TablePart
 
 SNAPSHOT_KINDS = (
     Kind.ROW,

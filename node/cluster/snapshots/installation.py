@@ -5,11 +5,12 @@ from enum import StrEnum
 from math import exp, inf
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk, SnapshotRequest
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..storage.engine import WriteBatch
-from ..storage.space import FILL_FACTOR
-from ..storage.tables import TablePart
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare, SnapshotChunk, SnapshotRequest
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+
+from ...state.storage.engine import WriteBatch
+from ...state.storage.space import FILL_FACTOR
+from ...state.storage.tables import TablePart
 from .chunks import InvalidChunk, batch_of, group_state_of, table_part_of, validate_chunk
 
 RATE_WINDOW_S = 10.0

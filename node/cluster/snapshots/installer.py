@@ -10,18 +10,19 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
-from ..datadir.disk_space import NoRoom, Reserve, TransferReservation
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
+
+from ...base.runtime.clock import Clock
+from ...state.datadir.disk_space import NoRoom, Reserve, TransferReservation
+from ...state.storage.checksums import Damaged
+from ...state.storage.engine import WriteBatch
+from ...state.storage.range_deletion import delete_ranges
+from ...state.storage.replica_records import INSTALLING
+from ...state.storage.tables import TableFailed
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
 from ..replication.replica_sizes import size_on, temporary_disk_bytes
 from ..replication.replicas import ReplicaSet
 from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
-from ..runtime.clock import Clock
-from ..storage.checksums import Damaged
-from ..storage.engine import WriteBatch
-from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import INSTALLING
-from ..storage.tables import TableFailed
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, SnapshotNeed, TransferObstacle
 from .progress import TransferLog, describe_transfer

@@ -11,11 +11,12 @@ copy keeps no engine view open, and needs no log before its last chunk. Pure. Se
 from collections import deque
 from itertools import islice
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, SnapshotRequest
-from ..statemachine.contract import load_state
-from ..storage.checksums import verify_rows
-from ..storage.engine import KeyRange, Reader, WriteBatch
-from ..storage.keyspace import PREFIX_BYTES, state_key
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, SnapshotRequest
+
+from ...state.statemachine.contract import load_state
+from ...state.storage.checksums import verify_rows
+from ...state.storage.engine import KeyRange, Reader, WriteBatch
+from ...state.storage.keyspace import PREFIX_BYTES, state_key
 from . import chunks
 from .changed_keys import ChangedKeys
 from .chunks import SnapshotRows, checksum_of, key_of, snapshot_ranges, value_of

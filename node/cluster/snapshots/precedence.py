@@ -3,9 +3,10 @@
 A *repair* replaces a voter that the group has lost; any other transfer is a *move*. See docs/internals/consensus.md.
 """
 
-from ...ring.topology import NodeState
-from ..raft.standing import Standing
-from ..raft.support import SYNCS_PER_RESPONSE
+from ringhold.ring.topology import NodeState
+
+from ...state.raft.standing import Standing
+from ...state.raft.support import SYNCS_PER_RESPONSE
 from ..replication.pending import BACKLOG_BYTES_MIN
 from ..replication.replication import Replication
 

@@ -3,8 +3,9 @@
 from collections.abc import Callable
 from math import ceil
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
-from ..runtime.events import EventLog
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+
+from ...base.runtime.events import EventLog
 from .installation import HoldReason, Installation, SnapshotNeed, TransferObstacle
 
 HELD_S = 5.0

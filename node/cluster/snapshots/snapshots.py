@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
-from ..context import NodeContext
+from ...context import NodeContext
 from ..replication.pacer import Job
 from ..replication.replication import Replication
 from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller

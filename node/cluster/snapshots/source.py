@@ -8,14 +8,15 @@ import random
 from dataclasses import dataclass, field
 from functools import partial
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...state.statemachine.contract import StateMachine
+from ...state.storage.checksums import Damaged
+from ...state.storage.engine import WriteBatch
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replication import Replication
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..statemachine.contract import StateMachine
-from ..storage.checksums import Damaged
-from ..storage.engine import WriteBatch
 from . import table_walk
 from .brake import Brake
 from .live_transfer import LiveTransfer

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from ..storage.keyspace import PREFIX_BYTES
-from ..storage.tables import TableImport, TablePart, Tables
+from ...state.storage.keyspace import PREFIX_BYTES
+from ...state.storage.tables import TableImport, TablePart, Tables
 
 SYNC_S_MAX = 0.02
 """A node with slower syncs uses rows. An ingestion blocks its event loop for about three syncs, a checkpoint seven."""

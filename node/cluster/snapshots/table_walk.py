@@ -7,8 +7,8 @@ abandoned at any time, and rows continue from the same key. See docs/internals/c
 from collections.abc import Callable
 from math import inf
 
-from ..storage.engine import KeyRange
-from ..storage.tables import TableExport, TableFailed, TablePart, Tables
+from ...state.storage.engine import KeyRange
+from ...state.storage.tables import TableExport, TableFailed, TablePart, Tables
 from .changed_keys import ChangedKeys
 from .chunks import SnapshotRows
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from math import inf
 
-from ..runtime.clock import Clock
+from ...base.runtime.clock import Clock
 
 BURST_S = 0.1
 """Unused capacity is kept for this time."""

@@ -6,9 +6,8 @@ from math import ceil
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.access import operations_of, rules_message
-from ...api.errors import RateLimited, Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import RateLimited, Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeAccessReply,
     ChangeAccessRequest,
@@ -16,16 +15,18 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ...api.proto.ringhold.v1 import auth_pb2
-from ...gossip.core.member import Member
-from ...ring import changes
-from ...ring.access import AccessOperation, EndSession, Right
-from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
-from ..membership.topology_follower import wait_until_adopted
+from ringhold.api.proto.ringhold.v1 import auth_pb2
+from ringhold.core.wire.access import operations_of, rules_message
+from ringhold.gossip.core.member import Member
+from ringhold.ring import changes
+from ringhold.ring.access import AccessOperation, EndSession, Right
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...cluster.membership.topology_follower import wait_until_adopted
+from ...requests.router.router import LeaderAttempt, Router
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
-from ..router.router import LeaderAttempt, Router
-from ..runtime.clock import Clock
 
 SIGN_OUTS_AT_ONCE_MAX = 20
 SIGN_OUT_INTERVAL_S = 3.0

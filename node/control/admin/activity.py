@@ -11,8 +11,8 @@ from heapq import nlargest
 
 from google.protobuf.message import DecodeError
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import KeyLoad, Reply, Request
-from ...api.proto.ringhold.v1.cluster_pb2 import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import KeyLoad, Reply, Request
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import (
     ActivityRequest,
     ActivityResponse,
     HotKey,
@@ -20,14 +20,15 @@ from ...api.proto.ringhold.v1.cluster_pb2 import (
     SilentNode,
     SlowRequest,
 )
-from ...ring.access import Permissions, Right
-from ...ring.hashing import hashed_part, partition_of
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
-from ..router.failures import PEER_ERRORS
-from ..router.router import Router
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..runtime.log_limit import LogRateLimit
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.hashing import hashed_part, partition_of
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.router import Router
 from .heavy_hitters import WINDOW_S, HeavyHitters
 
 LOADS_REPORTED_MAX = 16

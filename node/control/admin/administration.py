@@ -2,11 +2,12 @@
 
 from collections.abc import Callable, Sequence
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...gossip.core.member import Member
-from ..context import NodeContext
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ringhold.gossip.core.member import Member
+
+from ...context import NodeContext
+from ...requests.router.router import Router
 from ..rebalance.rebalancing import Rebalancing
-from ..router.router import Router
 from .access_commands import AccessCommands
 from .activity import ANSWER_S_MAX, ActivityCollector, ActivityLog
 from .explanation import KeyExplainer

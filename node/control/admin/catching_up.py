@@ -7,12 +7,13 @@ it must ask this instead. See docs/reference/kubernetes.md, "Readiness".
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ...api._internal.listing import count_text, listed
-from ...ring.topology import NodeState, Topology
-from ..context import NodeContext
-from ..raft.configuration import is_quorum
-from ..raft.standing import Standing
-from ..replication.replication import Replication
+from ringhold.core.text.listing import count_text, listed
+from ringhold.ring.topology import NodeState, Topology
+
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...state.raft.configuration import is_quorum
+from ...state.raft.standing import Standing
 from .replica_survey import knows_leader
 
 PATIENCE_S = 90.0

@@ -2,13 +2,14 @@
 
 from collections.abc import Iterable
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
-from ...ring.topology import Topology, partition_of_group
-from ..replication.groups import Groups
-from ..statemachine.history import with_defaults
-from ..statemachine.records import RecordStateMachine
-from ..storage.engine import Reader
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
+from ringhold.ring.topology import Topology, partition_of_group
+
+from ...cluster.replication.groups import Groups
+from ...state.statemachine.history import with_defaults
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.engine import Reader
 
 
 def led_history(groups: Groups, engine: Reader) -> ChangeHistory:

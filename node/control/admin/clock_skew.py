@@ -12,10 +12,11 @@ See docs/operate/troubleshoot.md, "A clock is wrong".
 from collections.abc import Callable, Iterable
 from statistics import median_high, median_low
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ...ring.node import first_process_name
-from ..raft.support import DRIFT_MAX
-from ..runtime.clock import Clock
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ringhold.ring.node import first_process_name
+
+from ...base.runtime.clock import Clock
+from ...state.raft.support import DRIFT_MAX
 
 
 class ClockSkew:

@@ -14,25 +14,26 @@ from typing import TypeAlias
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.listing import count_text, listed
-from ...api.errors import format_key
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...gossip.core.member import Member, MemberState
-from ...ring.node import first_process_name
-from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition
+from ringhold.api.errors import format_key
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.core.text.listing import count_text, listed
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.ring.node import first_process_name
+from ringhold.ring.placement import ELIGIBLE_STATES
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition
+
+from ...cluster.replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
+from ...cluster.scrub.differences import difference_text
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ...state.raft.configuration import is_quorum
+from ...state.statemachine.dedupe import NEARLY_FULL_RATIO
+from ...state.storage.replica_records import GONE
 from ..backups.last_backup import reported_points
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
-from ..raft.configuration import is_quorum
 from ..rebalance.healer import encode_healing
 from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
 from ..rebalance.hostnames import with_hostname_hint
-from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, LINK_SLOW, SYNC_STUCK
-from ..scrub.differences import difference_text
-from ..statemachine.dedupe import NEARLY_FULL_RATIO
-from ..storage.replica_records import GONE
 from .hot_spots import hot_spot_problems
 from .transfer_status import encode_transfer, node_name, reported_transfers, stall_text
 

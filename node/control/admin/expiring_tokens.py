@@ -8,8 +8,8 @@ only for a day whose count has been above zero for longer than a short-lived tok
 from collections import Counter
 from datetime import UTC, datetime
 
-from ...api.proto.ringhold.v1.cluster_pb2 import ExpiringUser
-from ...ring.access import AccessRules
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ExpiringUser
+from ringhold.ring.access import AccessRules
 
 DAY_MS = 86_400_000
 

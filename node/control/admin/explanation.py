@@ -1,14 +1,15 @@
 """Implements `Cluster.Explain`, which shows where a key is stored."""
 
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...ring.hashing import key_hash, partition_of
-from ...ring.topology import group_of_partition
-from ..own_records.topology_store import TopologyStore
-from ..router.leader_cache import LeaderCache
-from ..router.router import Router
-from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
-from ..statemachine.stored_names import public_name
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.ring.hashing import key_hash, partition_of
+from ringhold.ring.topology import group_of_partition
+
+from ...requests.router.leader_cache import LeaderCache
+from ...requests.router.router import Router
+from ...state.own_records.topology_store import TopologyStore
+from ...state.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
+from ...state.statemachine.stored_names import public_name
 from .transfer_status import node_name
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 
 HEALTH_ADVICE = {
     "MAJORITY_LOST": "Delete nothing. Stop all nodes, and run `ringhold recover` on the copies that survive.",

@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from ...api.errors import format_key
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...ring.hashing import partition_of
-from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
+from ringhold.api.errors import format_key
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 
 FACTOR_MIN = 5
 """How many times the mean of the other partitions a partition must have."""

@@ -5,22 +5,23 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ... import __version__
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
-from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
+from ringhold import __version__
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...cluster.peers.transport import Transport
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.replication import Replication
+from ...cluster.scrub.scrubber import Scrubber
+from ...context import NodeSettings
+from ...state.own_records.topology_store import TopologyStore
+from ...state.statemachine.modes import READ_ONLY_MODES
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.checksums import Damaged
+from ...state.storage.engine import Reader
 from ..backups.last_backup import journal_bytes, last_backup, last_points
 from ..backups.unfinished import find_unfinished_restores
-from ..context import NodeSettings
-from ..own_records.topology_store import TopologyStore
-from ..peers.transport import Transport
-from ..replication.groups import Groups
-from ..replication.replication import Replication
-from ..scrub.scrubber import Scrubber
-from ..statemachine.modes import READ_ONLY_MODES
-from ..statemachine.records import RecordStateMachine
-from ..storage.checksums import Damaged
-from ..storage.engine import Reader
 from .change_history import led_history
 from .status import find_unhealthy_replicas
 from .waiting_transactions import count_transactions

@@ -5,19 +5,20 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from ...api._internal.wire.changes import change_invalid
-from ...api.proto.ringhold.internal.v1 import peer_pb2
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, Reply, Request
-from ...api.proto.ringhold.v1 import usage_pb2
-from ...gossip.core.member import Member, MemberState
-from ...ring import changes
-from ...ring.access import Permissions, Right
-from ...ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
-from ..context import NodeContext
-from ..membership.topology_follower import wait_until_adopted
+from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author, Reply, Request
+from ringhold.api.proto.ringhold.v1 import usage_pb2
+from ringhold.core.wire.changes import change_invalid
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.ring import changes
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
+
+from ...cluster.membership.topology_follower import wait_until_adopted
+from ...context import NodeContext
+from ...requests.router.router import LeaderAttempt, Router
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
-from ..router.router import LeaderAttempt, Router
 from .quota_sums import QuotaSums
 
 

@@ -1,6 +1,6 @@
 """Sums the usage counters of all leaders for each quota, and tells this node's leaders which quotas are used up.
 
-In each *round*, the node asks every node for the counters of the partitions that it leads. See node/usage/.
+In each *round*, the node asks every node for the counters of the partitions that it leads. See node/requests/usage/.
 """
 
 import asyncio
@@ -8,13 +8,14 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import QuotaTalliesReply, QuotaTally, Reply, Request
-from ...ring.topology import SYSTEM_GROUP, NodeState, Quota, Topology
-from ..context import NodeContext
-from ..replication.replication import Replication
-from ..router.router import Router
-from ..router.scatter import ask_nodes
-from ..statemachine.quotas import FullQuotas
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QuotaTalliesReply, QuotaTally, Reply, Request
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Quota, Topology
+
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.router.router import Router
+from ...requests.router.scatter import ask_nodes
+from ...state.statemachine.quotas import FullQuotas
 
 BUSY_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 3.0

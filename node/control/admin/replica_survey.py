@@ -7,14 +7,15 @@ own replica if it has one, and otherwise by which of the partition's nodes send 
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ...ring.topology import SYSTEM_GROUP, Topology
-from ..raft.replica import Replica
-from ..raft.standing import Standing
-from ..replication.pending import PendingCommand
-from ..replication.replication import Replication
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_iteration
-from ..runtime.slices import ITEM_WORK, Slice
+from ringhold.ring.topology import SYSTEM_GROUP, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.event_loop import next_iteration
+from ...base.runtime.slices import ITEM_WORK, Slice
+from ...cluster.replication.pending import PendingCommand
+from ...cluster.replication.replication import Replication
+from ...state.raft.replica import Replica
+from ...state.raft.standing import Standing
 
 
 @dataclass(slots=True)

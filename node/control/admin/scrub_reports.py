@@ -3,12 +3,13 @@
 from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import aclosing
 
-from ...api.errors import InvalidRequest, Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import UnhealthyReplica
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..scrub.progress import Damage, ScrubPass
-from ..scrub.scrubber import Scrubber
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import UnhealthyReplica
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...cluster.scrub.progress import Damage, ScrubPass
+from ...cluster.scrub.scrubber import Scrubber
 from .status import encode_unhealthy_replicas
 
 

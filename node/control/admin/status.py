@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from ...api.errors import Reason, Unavailable
-from ...api.limits import Limits
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import Reason, Unavailable
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     DescribeReply,
     DescribeRequest,
     LedGroup,
@@ -14,21 +14,22 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Request,
     UnhealthyReplica,
 )
-from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...gossip.core.member import Member
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.gossip.core.member import Member
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
+
+from ...base.runtime.clock import Clock, wall_clock_ms
+from ...cluster.replication.groups import Groups
+from ...requests.router.leader_cache import IsReachable, LeaderCache
+from ...requests.router.router import Router
+from ...requests.router.scatter import ask_nodes
+from ...state.own_records.rebuilt_engine import RebuiltEngine
+from ...state.own_records.topology_store import TopologyStore
+from ...state.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from ..backups.last_backup import newest_backup, reported_points
-from ..own_records.rebuilt_engine import RebuiltEngine
-from ..own_records.topology_store import TopologyStore
 from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
-from ..replication.groups import Groups
-from ..router.leader_cache import IsReachable, LeaderCache
-from ..router.router import Router
-from ..router.scatter import ask_nodes
-from ..runtime.clock import Clock, wall_clock_ms
-from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .change_history import cluster_history
 from .cluster_health import ClusterReport, judge_health
 from .expiring_tokens import expiring_users

@@ -9,17 +9,18 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
     STOP_PHASE_STOPPING,
     STOP_PHASE_UNSPECIFIED,
     DescribeReply,
 )
-from ...gossip.core.member import MemberState
-from ...ring.node import first_process_name
-from ...ring.topology import NodeState, Topology
-from ..raft.configuration import Configuration, ReplicaDescriptor, is_quorum
-from ..replication.leader_transfer import DISK_STALLED, DRAINING
+from ringhold.gossip.core.member import MemberState
+from ringhold.ring.node import first_process_name
+from ringhold.ring.topology import NodeState, Topology
+
+from ...cluster.replication.leader_transfer import DISK_STALLED, DRAINING
+from ...state.raft.configuration import Configuration, ReplicaDescriptor, is_quorum
 
 
 @dataclass(frozen=True, slots=True)

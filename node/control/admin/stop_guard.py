@@ -9,18 +9,19 @@ random, so that the next checks do not coincide.
 from collections.abc import Callable
 from math import inf
 
-from ...api._internal.backoff import growing_pauses_s
-from ...api._internal.listing import listed
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     STOP_PHASE_CHECKING,
     STOP_PHASE_STOPPING,
     STOP_PHASE_UNSPECIFIED,
     STOP_PHASE_WAITING,
     StopPhase,
 )
-from ...gossip.core.member import Member, MemberState
-from ..context import NodeContext
-from ..replication.replicas import ReplicaSet
+from ringhold.core.text.listing import listed
+from ringhold.core.wire.backoff import growing_pauses_s
+from ringhold.gossip.core.member import Member, MemberState
+
+from ...cluster.replication.replicas import ReplicaSet
+from ...context import NodeContext
 from .status import DESCRIBE_S_MAX, DescriptionCollector
 from .stop_cost import Peer, StopCost, stop_cost
 
@@ -46,7 +47,7 @@ PAUSE_S_MAX = 2.0
 
 
 class StopGuard:
-    """The `QuorumGuard` of node/shutdown/. `phase()` belongs into the description of this node."""
+    """The `QuorumGuard` of node/base/shutdown/. `phase()` belongs into the description of this node."""
 
     def __init__(
         self,

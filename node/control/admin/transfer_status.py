@@ -2,9 +2,9 @@
 
 from collections.abc import Mapping
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 
 
 def reported_transfers(

@@ -2,11 +2,12 @@
 
 from collections.abc import Iterable
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import TransactionCounts
-from ...api.proto.ringhold.v1.cluster_pb2 import WaitingTransactions
-from ...ring.topology import partition_of_group
-from ..replication.replication import Replication
-from ..statemachine.records import RecordStateMachine
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import TransactionCounts
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import WaitingTransactions
+from ringhold.ring.topology import partition_of_group
+
+from ...cluster.replication.replication import Replication
+from ...state.statemachine.records import RecordStateMachine
 
 OVERDUE_MS = 5_000
 """A prepared part ends within 3 s of its gateway's death, so an older one suggests that its home lacks a quorum."""

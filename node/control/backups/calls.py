@@ -6,12 +6,13 @@ from typing import Any, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupRequest, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ..peers.exchange import RequestLost
-from ..router.records import unreadable
-from ..router.router import LeaderAttempt, Router
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupRequest, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
+
+from ...cluster.peers.exchange import RequestLost
+from ...requests.router.records import unreadable
+from ...requests.router.router import LeaderAttempt, Router
 
 GROUPS_AT_ONCE = 64
 

@@ -11,18 +11,25 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil
 
-from ...api._internal.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
-from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, HoldRequest, ReleaseRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..context import NodeContext
-from ..peers.exchange import RequestLost
-from ..router.failures import PEER_ERRORS
-from ..statemachine.backup_commands import INSTANT_BYTES
-from ..statemachine.instants import INSTANTS_MAX
-from ..statemachine.journals import JOURNALS_MAX
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
+    BackupReply,
+    HoldReply,
+    HoldRequest,
+    ReleaseRequest,
+    Request,
+)
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
+from ringhold.core.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...cluster.peers.exchange import RequestLost
+from ...context import NodeContext
+from ...requests.router.failures import PEER_ERRORS
+from ...state.statemachine.backup_commands import INSTANT_BYTES
+from ...state.statemachine.instants import INSTANTS_MAX
+from ...state.statemachine.journals import JOURNALS_MAX
 from .calls import GROUPS_AT_ONCE, BackupPeers, decode_reply, for_groups
 from .leader import STRETCH_MAX, UNRENEWED_STRETCH_MAX, committed_by_group
 

@@ -5,14 +5,15 @@ from collections.abc import Collection, Iterable
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.slots import UNNAMED_SLOT
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
-from ...api.proto.ringhold.v1.cluster_pb2 import BackupSlot, CompletedBackup, ContinuousBackup
-from ...ring.topology import SYSTEM_GROUP, Topology
-from ..replication.groups import Groups
-from ..statemachine.backup_commands import NUMBER_MAX
-from ..statemachine.journals import is_kept
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import BackupSlot, CompletedBackup, ContinuousBackup
+from ringhold.core.wire.slots import UNNAMED_SLOT
+from ringhold.ring.topology import SYSTEM_GROUP, Topology
+
+from ...cluster.replication.groups import Groups
+from ...state.statemachine.backup_commands import NUMBER_MAX
+from ...state.statemachine.journals import is_kept
 
 
 def last_backup(groups: Groups) -> tuple[int, CompletedBackup]:

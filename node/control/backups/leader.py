@@ -11,32 +11,33 @@ from contextlib import asynccontextmanager
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.access import message_of
-from ...api.errors import Overloaded, Reason, RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart, GroupMode
-from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
-from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
-from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
-from ..peers.exchange import RequestLost
-from ..replication.pending import Applied, LeadershipLost
-from ..replication.replication import Replication
-from ..router.failures import PEER_ERRORS
-from ..statemachine.backup_commands import (
+from ringhold.api.errors import Overloaded, Reason, RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart, GroupMode
+from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
+from ringhold.core.wire.access import message_of
+from ringhold.ring.access import ADMIN_ROLE, AccessOperation, AccessRules
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.replication.pending import Applied, LeadershipLost
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.router.failures import PEER_ERRORS
+from ...state.statemachine.backup_commands import (
     BACKUP_COMMAND,
     INSTANT_BYTES,
     encode_backup_command,
     parse_backup_command,
 )
-from ..statemachine.catalog import READY, Outline, load_catalog
-from ..statemachine.contract import UnknownCommand
-from ..statemachine.encoding import decode_outcome
-from ..statemachine.journals import lasting_keys, tag_of
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.topology import TopologyStateMachine
-from ..storage.checksums import Damaged
+from ...state.statemachine.catalog import READY, Outline, load_catalog
+from ...state.statemachine.contract import UnknownCommand
+from ...state.statemachine.encoding import decode_outcome
+from ...state.statemachine.journals import lasting_keys, tag_of
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.topology import TopologyStateMachine
+from ...state.storage.checksums import Damaged
 from .last_backup import slots_in
 from .pages import after_damage
 

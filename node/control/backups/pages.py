@@ -4,19 +4,20 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from ...api.errors import Overloaded, Reason, RingholdError
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import InstantPageReply, Reply, Request
-from ...api.proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadInstantResponse
-from ...ring.topology import group_of_partition
-from ..context import NodeContext
-from ..replication.pacer import Job, Pacer
-from ..replication.pending import only_copy_damaged
-from ..replication.replicas import ReplicaSet
-from ..snapshots.throttle import SnapshotThrottle
-from ..statemachine.instants import ReadStep
-from ..statemachine.records import RecordStateMachine
-from ..storage.checksums import Damaged
+from ringhold.api.errors import Overloaded, Reason, RingholdError
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import InstantPageReply, Reply, Request
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadInstantResponse
+from ringhold.ring.topology import group_of_partition
+
+from ...cluster.replication.pacer import Job, Pacer
+from ...cluster.replication.pending import only_copy_damaged
+from ...cluster.replication.replicas import ReplicaSet
+from ...cluster.snapshots.throttle import SnapshotThrottle
+from ...context import NodeContext
+from ...state.statemachine.instants import ReadStep
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.checksums import Damaged
 
 PAGE_BYTES_MAX = 512 * KIB
 PAGE_S_MAX = 0.25

@@ -3,20 +3,21 @@
 from collections.abc import Sequence
 from random import Random
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
-from ...api.errors import InvalidRequest, Reason, RingholdError, format_key
-from ...api.limits import Limits, too_large
-from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
-from ...ring.access import Permissions, owner_of
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition
-from ..replication.pending import Applied
-from ..router.outcomes import applied_outcome
-from ..runtime.slices import ITEM_WORK, Slice
-from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
-from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
-from ..transactions.mutations import checked_ttl, refusal_of
-from ..transactions.submitter import Submitter
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError, format_key
+from ringhold.api.limits import Limits, too_large
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...base.runtime.slices import ITEM_WORK, Slice
+from ...cluster.replication.pending import Applied
+from ...requests.gateway.mutations import checked_ttl, refusal_of
+from ...requests.gateway.submitter import Submitter
+from ...requests.router.outcomes import applied_outcome
+from ...state.statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
+from ...state.statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
 
 Restored = tuple[BackupRecord, bytes]
 """A record with its operation."""

@@ -2,21 +2,22 @@
 
 from contextlib import suppress
 
-from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
-from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
-from ...api.proto.ringhold.v1 import backups_pb2 as pb2
-from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ...ring.access import Permissions
-from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
-from ..context import NodeContext
-from ..gateway.gateway import Gateway
-from ..replication.replication import Replication
-from ..router.failures import UNANSWERED
-from ..router.peer_service import PeerHandler, in_task
-from ..router.router import LeaderAttempt
-from ..statemachine.backup_commands import (
+from ringhold.api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
+from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
+from ringhold.core.wire.slots import SLOT_RULE, UNNAMED_SLOT
+from ringhold.ring.access import Permissions
+from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
+
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.gateway.gateway import Gateway
+from ...requests.router.failures import UNANSWERED
+from ...requests.router.peer_service import PeerHandler, in_task
+from ...requests.router.router import LeaderAttempt
+from ...state.statemachine.backup_commands import (
     BRIEF_POSITION_BYTES_MAX,
     INSTANT_BYTES,
     LEASE_MS_MAX,

@@ -3,15 +3,16 @@
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-from ...api._internal.keys import prefix_end
-from ...api._internal.restore_positions import POSITION_PREFIX, position_in
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import UnfinishedRestore
-from ...ring.topology import SYSTEM_GROUP
-from ..statemachine.encoding import decode_row
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Reader
-from ..storage.keyspace import row_key
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import UnfinishedRestore
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.wire.restore_positions import POSITION_PREFIX, position_in
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...state.statemachine.encoding import decode_row
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import Reader
+from ...state.storage.keyspace import row_key
 
 ROWS_MAX = 64
 BYTES_MAX = 256 * KIB

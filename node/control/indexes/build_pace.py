@@ -8,11 +8,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from math import ceil
 
-from ...api._internal.batch_sizes import RECOVERY_GROWTH, SHRINKING
-from ..context import NodeContext
-from ..replication.pacer import Job
-from ..replication.replication import Replication
-from ..router.failures import PEER_ERRORS
+from ringhold.core.wire.batch_sizes import RECOVERY_GROWTH, SHRINKING
+
+from ...cluster.replication.pacer import Job
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.router.failures import PEER_ERRORS
 from .build_schedule import PARTITIONS_MAX, BuildSchedule
 
 STEP_RECORDS_MAX = 768

@@ -15,15 +15,16 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupMode
-from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ...ring.access import Permissions, Right, permissions_of
-from ...ring.topology import Quota, Topology
-from ..context import NodeContext
-from ..statemachine.encoding import NO_INDEXES, with_derived
-from ..statemachine.quotas import quota_exceeded
-from ..statemachine.sizes import sizes_of
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupMode
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
+from ringhold.ring.access import Permissions, Right, permissions_of
+from ringhold.ring.topology import Quota, Topology
+
+from ...context import NodeContext
+from ...state.statemachine.encoding import NO_INDEXES, with_derived
+from ...state.statemachine.quotas import quota_exceeded
+from ...state.statemachine.sizes import sizes_of
 
 
 class Sums(Protocol):

@@ -17,32 +17,33 @@ from contextlib import suppress
 from itertools import islice
 from math import ceil
 
-from ...api._internal.slicing import Sliced
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import Reason, RingholdError
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
-from ...ring.feature_levels import BULK_CLAIMS_LEVEL
-from ...ring.topology import partition_of_group
-from ..context import NodeContext
-from ..replication.pending import keys_locked
-from ..replication.replication import Replication
-from ..router.failures import PEER_ERRORS
-from ..router.outcomes import check_answered
-from ..router.router import Router
-from ..runtime.slices import with_pauses
-from ..statemachine.array_fields import DONE, NOT_BEGUN
-from ..statemachine.catalog import BUILDING, encode_index_command, load_copy
-from ..statemachine.cost import SLICE_WORK_MAX
-from ..statemachine.encoding import split_expiry
-from ..statemachine.expiry import expiry_time_ms
-from ..statemachine.operations import CHECK, Command, encode_operation
-from ..statemachine.records import RecordStateMachine
-from ..storage import keyspace
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Reader
-from ..storage.keyspace import row_key
-from ..transactions.submitter import Submitter
+from ringhold.api.errors import Reason, RingholdError
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.ring.feature_levels import BULK_CLAIMS_LEVEL
+from ringhold.ring.topology import partition_of_group
+
+from ...base.runtime.slices import with_pauses
+from ...cluster.replication.pending import keys_locked
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.gateway.submitter import Submitter
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.outcomes import check_answered
+from ...requests.router.router import Router
+from ...state.statemachine.array_fields import DONE, NOT_BEGUN
+from ...state.statemachine.catalog import BUILDING, encode_index_command, load_copy
+from ...state.statemachine.cost import SLICE_WORK_MAX
+from ...state.statemachine.encoding import split_expiry
+from ...state.statemachine.expiry import expiry_time_ms
+from ...state.statemachine.operations import CHECK, Command, encode_operation
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import Reader
+from ...state.storage.keyspace import row_key
 from .build_pace import CLAIMING_ROUND_TRIPS, PACED_STEP_RECORDS_MAX, PAUSE_S_MAX, BuildPace
 from .build_quotas import BuildQuotas, BuildRoom
 from .bulk_claims import BulkClaims

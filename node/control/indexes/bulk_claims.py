@@ -16,21 +16,22 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import ClaimStep, IndexCommand, LocalIndex
-from ..context import NodeContext
-from ..replication.replicas import ReplicaSet
-from ..router.failures import PEER_ERRORS
-from ..router.router import Router
-from ..runtime.event_loop import next_slice
-from ..statemachine.catalog import BUILDING, FREE_CLAIMS_MAX, encode_index_command, load_copy
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.stored_names import stored_name
-from ..storage.checksums import Damaged
-from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range
-from ..transactions.claiming_writes import ClaimingWrites
-from ..transactions.claims import group_of_claim
-from ..transactions.plans import ProbedClaim
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ClaimStep, IndexCommand, LocalIndex
+
+from ...base.runtime.event_loop import next_slice
+from ...cluster.replication.replicas import ReplicaSet
+from ...context import NodeContext
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.router import Router
+from ...requests.transactions.claiming_writes import ClaimingWrites
+from ...requests.transactions.claims import group_of_claim
+from ...requests.transactions.plans import ProbedClaim
+from ...state.statemachine.catalog import BUILDING, FREE_CLAIMS_MAX, encode_index_command, load_copy
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.stored_names import stored_name
+from ...state.storage.checksums import Damaged
+from ...state.storage.keyspace import PREFIX_BYTES, Bounds, index_range
 from .build_pace import CLAIMING_ROUND_TRIPS, BuildPace
 from .claim_audit import HeldEntry, held_entries
 from .free_claims import FreeClaimRequests

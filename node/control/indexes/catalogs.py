@@ -5,24 +5,25 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from ...api.errors import DataLoss, RingholdError, Unavailable
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
-from ..peers.exchange import RequestLost
-from ..replication.pending import LeadershipLost, only_copy_damaged
-from ..replication.replicas import ReplicaSet
-from ..router.records import unreadable
-from ..router.router import LeaderAttempt, Router
-from ..runtime.event_loop import next_slice
-from ..runtime.slices import Slice
-from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
-from ..statemachine.cost import SLICE_WORK_MAX
-from ..statemachine.declared_indexes import key_of_entry
-from ..statemachine.records import RecordStateMachine
-from ..storage.checksums import Damaged
-from ..storage.keyspace import Bounds, index_range
+from ringhold.api.errors import DataLoss, RingholdError, Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.event_loop import next_slice
+from ...base.runtime.slices import Slice
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.replication.pending import LeadershipLost, only_copy_damaged
+from ...cluster.replication.replicas import ReplicaSet
+from ...context import NodeContext
+from ...requests.router.records import unreadable
+from ...requests.router.router import LeaderAttempt, Router
+from ...state.statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
+from ...state.statemachine.cost import SLICE_WORK_MAX
+from ...state.statemachine.declared_indexes import key_of_entry
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.checksums import Damaged
+from ...state.storage.keyspace import Bounds, index_range
 from .builder import IndexBuilder, is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32

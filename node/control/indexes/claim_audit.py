@@ -11,22 +11,23 @@ from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, closing, suppress
 from typing import NamedTuple
 
-from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ClaimsReply, ClaimsRequest, Reply, Request
-from ..context import NodeContext
-from ..peers.exchange import RequestLost
-from ..router.router import Router
-from ..router.scatter import Question, Refusals, ask_leaders
-from ..runtime.slices import Slice
-from ..scrub.progress import unread
-from ..scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
-from ..statemachine.catalog import READY, load_copy
-from ..statemachine.claims import names_only
-from ..statemachine.stored_names import public_name
-from ..storage.checksums import Damaged
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, index_range, prefix, split_index_key
-from ..transactions.claiming_writes import ClaimingWrites
-from ..transactions.claims import group_of_claim
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ClaimsReply, ClaimsRequest, Reply, Request
+
+from ...base.runtime.slices import Slice
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.scrub.progress import unread
+from ...cluster.scrub.steps import DamagedPart, ScrubFinding, ScrubStep, abbreviate
+from ...context import NodeContext
+from ...requests.router.router import Router
+from ...requests.router.scatter import Question, Refusals, ask_leaders
+from ...requests.transactions.claiming_writes import ClaimingWrites
+from ...requests.transactions.claims import group_of_claim
+from ...state.statemachine.catalog import READY, load_copy
+from ...state.statemachine.claims import names_only
+from ...state.statemachine.stored_names import public_name
+from ...state.storage.checksums import Damaged
+from ...state.storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, index_range, prefix, split_index_key
 
 STEP_S_MAX = 3.0
 INDEX_WORK = 512

@@ -8,18 +8,19 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
 
-from ...api.errors import RingholdError
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
-from ..context import NodeContext
-from ..replication.replicas import ReplicaSet
-from ..router.router import Router
-from ..statemachine.catalog import load_copy
-from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
-from ..storage.checksums import Damaged, decode_message
-from ..storage.keyspace import END, PREFIX_BYTES, Kind, keys_with_prefix, kind_range
-from ..transactions.claiming_writes import ClaimingWrites
-from ..transactions.plans import group_of_key
+from ringhold.api.errors import RingholdError
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
+
+from ...cluster.replication.replicas import ReplicaSet
+from ...context import NodeContext
+from ...requests.router.router import Router
+from ...requests.transactions.claiming_writes import ClaimingWrites
+from ...requests.transactions.plans import group_of_key
+from ...state.statemachine.catalog import load_copy
+from ...state.statemachine.encoding import ROW_HEAD_BYTES, split_indexes
+from ...state.storage.checksums import Damaged, decode_message
+from ...state.storage.keyspace import END, PREFIX_BYTES, Kind, keys_with_prefix, kind_range
 
 PAGE_CLAIMS_MAX = 64
 PAGE_BYTES_MAX = 64 * KIB

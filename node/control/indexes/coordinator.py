@@ -7,12 +7,22 @@ replaces an index by its successor when that is ready in all of them.
 
 from collections.abc import Collection, Container, Iterable, Sequence
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
-from ..replication.groups import Groups
-from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, FAILED, MAINTAINED, NAME_TAKEN, CatalogCopy, Outline
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...cluster.replication.groups import Groups
+from ...context import NodeContext
+from ...state.statemachine.catalog import (
+    BUILDING,
+    DROPPED,
+    DROPPING,
+    FAILED,
+    MAINTAINED,
+    NAME_TAKEN,
+    CatalogCopy,
+    Outline,
+)
 from .catalogs import Catalogs
 from .successors import complete_successors, switch_to
 

@@ -8,18 +8,19 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import count
 
-from ...api.errors import Overloaded, Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import FreeClaimsReply, FreeClaimsRequest, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import FreeClaims, IndexCommand
-from ...ring.feature_levels import BULK_CLAIMS_LEVEL
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
-from ..peers.exchange import RequestLost
-from ..replication.pending import LeadershipLost
-from ..replication.replicas import ReplicaSet
-from ..router.outcomes import applied_outcome
-from ..router.router import LeaderAttempt, Router
-from ..statemachine.catalog import are_valid_free_claims, encode_index_command
+from ringhold.api.errors import Overloaded, Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FreeClaimsReply, FreeClaimsRequest, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FreeClaims, IndexCommand
+from ringhold.ring.feature_levels import BULK_CLAIMS_LEVEL
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.replication.pending import LeadershipLost
+from ...cluster.replication.replicas import ReplicaSet
+from ...context import NodeContext
+from ...requests.router.outcomes import applied_outcome
+from ...requests.router.router import LeaderAttempt, Router
+from ...state.statemachine.catalog import are_valid_free_claims, encode_index_command
 from .claim_audit import HeldEntry
 
 

@@ -6,18 +6,19 @@ a unique one a duplicate, and any one a record that exceeds its limits or has an
 
 from collections.abc import Iterable
 
-from ...api._internal.indexes.index_definitions import (
+from ringhold.api.errors import Reason, error_for, format_key
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ringhold.core.language.indexes.index_definitions import (
     DEFINITION_BYTES,
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
     IndexDefinition,
     crowded_prefix,
 )
-from ...api.errors import Reason, error_for, format_key
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...ring.access import Permissions, Right
-from ..statemachine.catalog import REBUILDS_MAX, definition_of
-from ..statemachine.dedupe import SHARE_FACTOR
+from ringhold.ring.access import Permissions, Right
+
+from ...state.statemachine.catalog import REBUILDS_MAX, definition_of
+from ...state.statemachine.dedupe import SHARE_FACTOR
 from .successors import current_entry, entries_by_name
 
 

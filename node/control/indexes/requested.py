@@ -7,7 +7,8 @@ makes a field descending. `sent.rules` is 0 unless the request names a version. 
 
 from dataclasses import replace
 
-from ...api._internal.indexes.index_definitions import (
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.indexes.index_definitions import (
     FIELDS_MAX,
     FIRST_RULES,
     LATEST_RULES,
@@ -16,11 +17,10 @@ from ...api._internal.indexes.index_definitions import (
     IndexDefinition,
     needs_sign,
 )
-from ...api._internal.indexes.index_derivation import check_defaults
-from ...api._internal.indexes.index_fields import invalid_definition
-from ...api._internal.indexes.selections import requested_definition
-from ...api._internal.indexes.time_zones import by_name, have_other_transitions
-from ...api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.indexes.index_derivation import check_defaults
+from ringhold.core.language.indexes.index_fields import invalid_definition
+from ringhold.core.language.indexes.selections import requested_definition
+from ringhold.core.language.indexes.time_zones import by_name, have_other_transitions
 
 
 def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:

@@ -9,19 +9,22 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from math import inf
 
-from ...api._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, SIGNED_RULES, notation_of
-from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
-from ...api.proto.ringhold.v1.indexes_pb2 import DeclaredIndex
-from ...ring.access import Permissions, Right
-from ...ring.topology import SYSTEM_GROUP
-from ..context import NodeContext
-from ..replication.replication import Replication
-from ..router.router import Router
-from ..runtime.slices import Slice
-from ..statemachine.catalog import (
+from ringhold.api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import DeclaredIndex
+from ringhold.core.language.indexes.index_definitions import FIRST_RULES, LATEST_RULES, SIGNED_RULES, notation_of
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.slices import Slice
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.gateway.submitter import Submitter
+from ...requests.router.router import Router
+from ...requests.transactions.claiming_writes import ClaimingWrites
+from ...state.statemachine.catalog import (
     BUILDING,
     DERIVING,
     DROPPING,
@@ -34,9 +37,7 @@ from ..statemachine.catalog import (
     records_passed,
     rules_of,
 )
-from ..statemachine.stored_names import public_name, stored_name
-from ..transactions.claiming_writes import ClaimingWrites
-from ..transactions.submitter import Submitter
+from ...state.statemachine.stored_names import public_name, stored_name
 from .build_pace import BuildPace
 from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder

@@ -7,13 +7,14 @@ passes after any step, because the second pass settles all entries of its partit
 import random
 from collections.abc import Sequence
 
-from ...api.errors import Overloaded, Reason
-from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
-from ..replication.proposals import BUILD_ID_PREFIX
-from ..router.outcomes import applied_outcome
-from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
-from ..statemachine.operations import Command, encode_index_record
-from ..transactions.submitter import Submitter
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexStep, StepRecord
+
+from ...cluster.replication.proposals import BUILD_ID_PREFIX
+from ...requests.gateway.submitter import Submitter
+from ...requests.router.outcomes import applied_outcome
+from ...state.statemachine.encoding import CONDITION_NOT_MET, DUPLICATE
+from ...state.statemachine.operations import Command, encode_index_record
 from .bulk_claims import DUPLICATE_PROBLEM
 
 

@@ -2,13 +2,14 @@
 
 from collections.abc import Sequence
 
-from ...api._internal.indexes.index_derivation import FEW_ENTRIES, NotIndexable, check_total, deriver_of
-from ...api._internal.slicing import WORK_PER_SLICE, Sliced
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import IndexStep, LocalIndex
-from ..statemachine.catalog import BUILDING, definition_of, has_built_no_entry
-from ..statemachine.cost import DECODED_ENTRY_WORK, ROW_WORK, SLICE_WORK_MAX, Cost
-from ..statemachine.encoding import (
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexStep, LocalIndex
+from ringhold.core.language.indexes.index_derivation import FEW_ENTRIES, NotIndexable, check_total, deriver_of
+from ringhold.core.language.slicing import WORK_PER_SLICE, Sliced
+
+from ...state.statemachine.catalog import BUILDING, definition_of, has_built_no_entry
+from ...state.statemachine.cost import DECODED_ENTRY_WORK, ROW_WORK, SLICE_WORK_MAX, Cost
+from ...state.statemachine.encoding import (
     DERIVED,
     EXPIRING_ROW,
     NO_INDEXES,
@@ -17,11 +18,11 @@ from ..statemachine.encoding import (
     encode_derived,
     with_derived,
 )
-from ..statemachine.index_gaps import GapSearch
-from ..statemachine.row_splicing import split_row
-from ..storage.checksums import Damaged, verify_checksums
-from ..storage.engine import Row
-from ..storage.keyspace import END, PREFIX_BYTES, escape
+from ...state.statemachine.index_gaps import GapSearch
+from ...state.statemachine.row_splicing import split_row
+from ...state.storage.checksums import Damaged, verify_checksums
+from ...state.storage.engine import Row
+from ...state.storage.keyspace import END, PREFIX_BYTES, escape
 from .build_quotas import BuildRoom
 
 ADDED_BYTES_MAX = 64 * KIB

@@ -7,10 +7,11 @@ docs/internals/indexes.md.
 from collections import defaultdict
 from collections.abc import Collection
 
-from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ...api.proto.ringhold.v1 import indexes_pb2
-from ..statemachine.catalog import READY, Outline, definition_of, entry_of
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+
+from ...state.statemachine.catalog import READY, Outline, definition_of, entry_of
 
 
 def entries_by_name(catalog: Catalog) -> dict[str, Catalog]:

@@ -3,16 +3,17 @@
 A step of this *survey* may be made of outdated rows, because every write since the survey began has noted its own.
 """
 
-from ...api._internal.slicing import WORK_PER_SLICE, Sliced, per_slice
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import SurveyStep
-from ..statemachine.array_fields import array_fields_in, nested_indexes_in
-from ..statemachine.catalog import Outline
-from ..statemachine.cost import ENTRY_WORK, ROW_WORK, entries_in
-from ..statemachine.encoding import ROW_HEAD_BYTES, stored_entries
-from ..storage import keyspace
-from ..storage.checksums import verify_checksums
-from ..storage.engine import Reader
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import SurveyStep
+from ringhold.core.language.slicing import WORK_PER_SLICE, Sliced, per_slice
+
+from ...state.statemachine.array_fields import array_fields_in, nested_indexes_in
+from ...state.statemachine.catalog import Outline
+from ...state.statemachine.cost import ENTRY_WORK, ROW_WORK, entries_in
+from ...state.statemachine.encoding import ROW_HEAD_BYTES, stored_entries
+from ...state.storage import keyspace
+from ...state.storage.checksums import verify_checksums
+from ...state.storage.engine import Reader
 
 SURVEY_STEP_WORK_MAX = 1_024 * KIB
 """Raising it makes fewer commands, and lets the builds of other partitions wait for longer."""

@@ -11,15 +11,16 @@ how far they are with it, and returns the new position in a token. Every task ca
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from ...api.errors import Conflict, Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Request
-from ...api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest, PurgePlan, PurgeProgress
-from ...ring.feature_levels import PURGE_LEVEL
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
-from ..context import NodeContext
-from ..router.failures import PEER_ERRORS
-from ..router.router import Router
-from ..statemachine.levels import not_enabled
+from ringhold.api.errors import Conflict, Reason
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Request
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest, PurgePlan, PurgeProgress
+from ringhold.ring.feature_levels import PURGE_LEVEL
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
+
+from ...context import NodeContext
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.router import Router
+from ...state.statemachine.levels import not_enabled
 from .position import ID_BYTES, LEADER_TASKS, STAGES, Position, foreign_token
 from .worker import ANSWER_WAIT_S, PurgeWorker
 

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-from ..replication.pacer import Job as PacedWork
-from ..replication.pacer import Pacer
-from ..runtime.clock import Clock
+from ...base.runtime.clock import Clock
+from ...cluster.replication.pacer import Job as PacedWork
+from ...cluster.replication.pacer import Pacer
 
 ABANDONED_AFTER_S = 60.0
 """A job ends if nobody has asked for it this long. It covers the time in which a client finds another node."""

@@ -5,14 +5,15 @@ from collections.abc import Sequence
 from contextlib import aclosing
 from math import ceil
 
-from ...api.limits import MIB
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..context import NodeContext
-from ..datadir.disk_space import CHECK_INTERVAL_S, COPY_FLOOR_PERCENT
-from ..datadir.leftovers import Leftovers
-from ..replication.replication import Replication
-from ..scrub.scrubber import Scrubber
-from ..storage.engine import PurgeFailed
+from ringhold.api.limits import MIB
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...cluster.replication.replication import Replication
+from ...cluster.scrub.scrubber import Scrubber
+from ...context import NodeContext
+from ...state.datadir.disk_space import CHECK_INTERVAL_S, COPY_FLOOR_PERCENT
+from ...state.datadir.leftovers import Leftovers
+from ...state.storage.engine import PurgeFailed
 from .jobs import Job, Obstacle
 
 SPACE_WAIT_S = 3 * CHECK_INTERVAL_S

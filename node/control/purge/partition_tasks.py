@@ -6,20 +6,27 @@ leader that loses its term gives the task up, and the next one begins it anew.
 
 from math import ceil
 
-from ...api._internal.slicing import per_slice
-from ...api.errors import RingholdError
-from ...api.limits import KIB
-from ...ring.topology import partition_of_group
-from ..context import NodeContext
+from ringhold.api.errors import RingholdError
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import per_slice
+from ringhold.ring.topology import partition_of_group
+
+from ...base.runtime.slices import ITEM_WORK
+from ...cluster.replication.pending import AnchorOutOfRange
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...state.statemachine.dedupe import (
+    DEDUPE_WINDOW_MS,
+    EVICTIONS_PER_SWEEP,
+    MINUTE_MS,
+    anchor_minute_of,
+    holds_values,
+)
+from ...state.statemachine.journals import start_of
+from ...state.statemachine.operations import encode_purge
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.keyspace import Kind, kind_range
 from ..indexes.claim_collector import STEP_S_MAX, ClaimCollector
-from ..replication.pending import AnchorOutOfRange
-from ..replication.replication import Replication
-from ..runtime.slices import ITEM_WORK
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS, EVICTIONS_PER_SWEEP, MINUTE_MS, anchor_minute_of, holds_values
-from ..statemachine.journals import start_of
-from ..statemachine.operations import encode_purge
-from ..statemachine.records import RecordStateMachine
-from ..storage.keyspace import Kind, kind_range
 from .jobs import Job
 
 WATCHERS_GRACE_S = 3.0

@@ -4,8 +4,8 @@ from typing import Annotated
 
 import msgspec
 
-from ...api.errors import InvalidRequest, Reason
-from ...api.proto.ringhold.internal.v1.peer_pb2 import PurgeRequest
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeRequest
 
 ID_BYTES = 16
 

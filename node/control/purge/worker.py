@@ -6,16 +6,17 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
-from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Reply, Request
-from ...ring.feature_levels import PURGE_LEVEL
-from ...ring.topology import Topology, group_of_partition
-from ..context import NodeContext
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Reply, Request
+from ringhold.ring.feature_levels import PURGE_LEVEL
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...cluster.replication.pending import LeadershipLost, NotLeader
+from ...cluster.replication.replication import Replication
+from ...context import NodeContext
+from ...requests.watch.positions import Positions
+from ...state.storage.checksums import Damaged
 from ..indexes.claim_collector import ClaimCollector
-from ..replication.pending import LeadershipLost, NotLeader
-from ..replication.replication import Replication
-from ..storage.checksums import Damaged
-from ..watch.positions import Positions
 from .jobs import Abandoned, Job, Obstacle, Pace
 from .node_tasks import NodeTasks
 from .partition_tasks import PartitionTasks

@@ -9,28 +9,29 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from ...api._internal.host.durability import write_durably
-from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ...ring.topology import FEATURE_LEVEL_MIN, SYSTEM_GROUP
-from ..datadir.verification import accept_engine, stage_accepted_position
-from ..own_records.known_members import stage_unseen_member
-from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
-from ..own_records.reported_positions import reported_position_key
-from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
-from ..raft.log import decode_entry
-from ..replication.raft_storage import scan_entries
-from ..snapshots.chunks import snapshot_ranges
-from ..statemachine.encoding import ROW_HEAD_BYTES, StoredRecord
-from ..statemachine.records import record_bytes
-from ..statemachine.topology import TOPOLOGY_KEY as TOPOLOGY_ROW
-from ..storage import keyspace
-from ..storage.checksums import Damaged, add_checksum, decode_message
-from ..storage.engine import Engine, WriteBatch
-from ..storage.keyspace import Kind
-from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replica_record
-from ..storage.sequenced import load_position
-from ..storage.synced_position import new_engine_id
+from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
+from ringhold.core.host.durability import write_durably
+from ringhold.ring.topology import FEATURE_LEVEL_MIN, SYSTEM_GROUP
+
+from ...cluster.replication.raft_storage import scan_entries
+from ...cluster.snapshots.chunks import snapshot_ranges
+from ...state.datadir.verification import accept_engine, stage_accepted_position
+from ...state.own_records.known_members import stage_unseen_member
+from ...state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
+from ...state.own_records.reported_positions import reported_position_key
+from ...state.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
+from ...state.raft.log import decode_entry
+from ...state.statemachine.encoding import ROW_HEAD_BYTES, StoredRecord
+from ...state.statemachine.records import record_bytes
+from ...state.statemachine.topology import TOPOLOGY_KEY as TOPOLOGY_ROW
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, add_checksum, decode_message
+from ...state.storage.engine import Engine, WriteBatch
+from ...state.storage.keyspace import Kind
+from ...state.storage.range_deletion import delete_ranges
+from ...state.storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replica_record
+from ...state.storage.sequenced import load_position
+from ...state.storage.synced_position import new_engine_id
 from .documents import MalformedDocument, decode_document, encode_document
 from .inspection import StoppedNode, UnusableDirectory, inspect_node
 from .modes import set_mode

@@ -6,24 +6,25 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ...api._internal.local.layouts import belongs_to_dev, dev_nodes
-from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..datadir.directory import IDENTITY_FILE, DataDirectory, Identity
-from ..datadir.verification import find_engine_loss, read_damage_note, read_synced_position
-from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
-from ..replication.raft_storage import RaftStateLost, load_replica
-from ..statemachine.catalog import load_catalog
-from ..statemachine.parts import Parts
-from ..statemachine.topology import load_topology
-from ..storage import keyspace
-from ..storage.checksums import Damaged, decode_message
-from ..storage.directory_lock import FolderError, FolderInUse
-from ..storage.engine import Engine, EngineDamaged, EngineFailed
-from ..storage.keyspace import Kind
-from ..storage.opening import EngineUnavailable, open_engine
-from ..storage.replica_records import load_replica_record
-from ..storage.scanning import scan_all
+from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
+from ringhold.core.local.layouts import belongs_to_dev, dev_nodes
+from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
+
+from ...cluster.replication.raft_storage import RaftStateLost, load_replica
+from ...state.datadir.directory import IDENTITY_FILE, DataDirectory, Identity
+from ...state.datadir.verification import find_engine_loss, read_damage_note, read_synced_position
+from ...state.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
+from ...state.statemachine.catalog import load_catalog
+from ...state.statemachine.parts import Parts
+from ...state.statemachine.topology import load_topology
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, decode_message
+from ...state.storage.directory_lock import FolderError, FolderInUse
+from ...state.storage.engine import Engine, EngineDamaged, EngineFailed
+from ...state.storage.keyspace import Kind
+from ...state.storage.opening import EngineUnavailable, open_engine
+from ...state.storage.replica_records import load_replica_record
+from ...state.storage.scanning import scan_all
 from .kept_engines import advice_without_data
 from .modes import last_mode
 from .reports import NodeReport, OpenTransactions, ReplicaHealth, ReplicaReport

@@ -8,9 +8,9 @@ may also date from a loss that was repaired long ago. See docs/operate/lost-disk
 import shlex
 from pathlib import Path
 
-from ..datadir.directory import Identity
-from ..datadir.verification import kept_engines
-from ..own_records.rebuilt_engine import LOST_DISKS_PAGE
+from ...state.datadir.directory import Identity
+from ...state.datadir.verification import kept_engines
+from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 from .reports import NodeReport, ReplicaHealth
 
 

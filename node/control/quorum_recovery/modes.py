@@ -8,13 +8,14 @@ missed a change, or restart empty. A mode's `position` is kept by the system gro
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
-from ...ring.topology import SYSTEM_GROUP
-from ..replication.raft_storage import scan_entries
-from ..statemachine.backup_commands import BACKUP_COMMAND, REQUEST_BYTES, parse_backup_command
-from ..statemachine.contract import UnknownCommand
-from ..statemachine.modes import adopt_mode, commit_mode, set_cluster_mode
-from ..storage.engine import Engine
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...cluster.replication.raft_storage import scan_entries
+from ...state.statemachine.backup_commands import BACKUP_COMMAND, REQUEST_BYTES, parse_backup_command
+from ...state.statemachine.contract import UnknownCommand
+from ...state.statemachine.modes import adopt_mode, commit_mode, set_cluster_mode
+from ...state.storage.engine import Engine
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ModeReport
 

@@ -8,8 +8,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-from ...ring.changes import with_missing_replicas
-from ...ring.topology import (
+from ringhold.ring.changes import with_missing_replicas
+from ringhold.ring.topology import (
     EPOCH_MAX,
     SYSTEM_GROUP,
     SYSTEM_VOTER_COUNTS,
@@ -17,8 +17,9 @@ from ...ring.topology import (
     NodeState,
     Topology,
 )
-from ..raft.configuration import Configuration, ReplicaDescriptor
-from ..storage.synced_position import POSITION_FILE
+
+from ...state.raft.configuration import Configuration, ReplicaDescriptor
+from ...state.storage.synced_position import POSITION_FILE
 from .modes import plan_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import NO_MEMBERS, NodeReport, ReplicaHealth, ReplicaReport

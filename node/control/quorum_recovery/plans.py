@@ -5,8 +5,9 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import ClassVar
 
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..raft.configuration import Configuration
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...state.raft.configuration import Configuration
 from .reports import ModeReport, ReplicaHealth, ReplicaReport, StoredTopology
 
 

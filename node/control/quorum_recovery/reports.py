@@ -7,8 +7,9 @@ from typing import Annotated, Any, ClassVar, TypeAlias
 
 from pydantic import PlainSerializer, PlainValidator, TypeAdapter
 
-from ...ring.topology import Topology
-from ..raft.configuration import Configuration
+from ringhold.ring.topology import Topology
+
+from ...state.raft.configuration import Configuration
 from .documents import fingerprint
 
 NO_MEMBERS = Configuration(())

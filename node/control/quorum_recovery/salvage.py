@@ -3,15 +3,16 @@
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
-from ...api.client import Record
-from ..replication.raft_storage import decode_stored_entry
-from ..statemachine.contract import load_state
-from ..statemachine.encoding import decode_row
-from ..storage import keyspace
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Engine
-from ..storage.replica_records import DAMAGED, HEALTHY, load_replica_record
-from ..storage.scanning import scan_all
+from ringhold.api.client import Record
+
+from ...cluster.replication.raft_storage import decode_stored_entry
+from ...state.statemachine.contract import load_state
+from ...state.statemachine.encoding import decode_row
+from ...state.storage import keyspace
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import Engine
+from ...state.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
+from ...state.storage.scanning import scan_all
 
 LAST_ENTRIES_READ = 8
 

@@ -8,9 +8,9 @@ higher than those that they know.
 
 from collections.abc import Callable
 
-from ..datadir.verification import accept_engine, stage_accepted_position
-from ..storage.engine import WriteBatch
-from ..storage.synced_position import new_engine_id
+from ...state.datadir.verification import accept_engine, stage_accepted_position
+from ...state.storage.engine import WriteBatch
+from ...state.storage.synced_position import new_engine_id
 from .inspection import StoppedNode, UnusableDirectory
 
 

@@ -3,7 +3,8 @@
 from collections import Counter
 from collections.abc import Iterator
 
-from ...ring.topology import SYSTEM_GROUP
+from ringhold.ring.topology import SYSTEM_GROUP
+
 from .modes import explain_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ReplicaHealth

@@ -10,24 +10,25 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.changes import HEALING_OPERATIONS, HISTORY_OPERATIONS, check_change
-from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeTopologyReply,
     ChangeTopologyRequest,
     Reply,
     Request,
 )
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...gossip.core.member import Member, MemberState
-from ...ring import changes
-from ...ring.access import Right
-from ...ring.feature_levels import HISTORY_SETTINGS_LEVEL
-from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
-from ..router.router import LeaderAttempt, Router
-from ..statemachine.levels import not_enabled
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.core.wire.changes import HEALING_OPERATIONS, HISTORY_OPERATIONS, check_change
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.ring import changes
+from ringhold.ring.access import Right
+from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
+from ringhold.ring.plans import TopologyPlan, plan_change, with_added_nodes
+from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
+
+from ...requests.router.router import LeaderAttempt, Router
+from ...state.statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities

@@ -3,9 +3,9 @@
 The node that the client has called may have missed a revocation. A change must not turn that into a lasting permission.
 """
 
-from ...api.errors import Reason, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ...ring.access import AccessRules, Right
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ringhold.ring.access import AccessRules, Right
 
 
 def check_author(author: Author | None, right: Right, rules: AccessRules, subject: bytes = b"") -> None:

@@ -9,19 +9,20 @@ docs/internals/cluster.md, "Feature levels".
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
-from ...api._internal.backoff import growing_pauses_s
-from ...api.errors import Reason, RingholdError, error_for
-from ...gossip.core.member import Member
-from ...ring.changes import TopologyChangeRefused, with_feature_level
-from ...ring.node import NodeDescriptor
-from ...ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, NodeState, Topology
-from ..membership.feature_levels import FeatureLevels
-from ..membership.old_levels import lowest_release_for
-from ..membership.topology_follower import wait_until_adopted
-from ..own_records.topology_store import TopologyStore
-from ..replication.pending import NotLeader
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.core.wire.backoff import growing_pauses_s
+from ringhold.gossip.core.member import Member
+from ringhold.ring.changes import TopologyChangeRefused, with_feature_level
+from ringhold.ring.node import NodeDescriptor
+from ringhold.ring.topology import FEATURE_LEVEL_MAX, FEATURE_LEVEL_MIN, NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...cluster.membership.feature_levels import FeatureLevels
+from ...cluster.membership.old_levels import lowest_release_for
+from ...cluster.membership.topology_follower import wait_until_adopted
+from ...cluster.replication.pending import NotLeader
+from ...state.own_records.topology_store import TopologyStore
 from .topology_changes import TopologyChanges, errors_for_clients
 
 RETRY_S_MIN = 0.2

@@ -5,15 +5,16 @@ docs/operate/scale.md describes how an operator stops a node.
 
 from collections.abc import Callable, Collection
 
-from ...api.errors import Reason, RingholdError
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...gossip.core.member import Member
-from ...ring.changes import check_machine_may_leave
-from ...ring.topology import NodeState
-from ..membership.bootstrap import Bootstrap
-from ..own_records.topology_store import TopologyStore
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.api.errors import Reason, RingholdError
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.gossip.core.member import Member
+from ringhold.ring.changes import check_machine_may_leave
+from ringhold.ring.topology import NodeState
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...cluster.membership.bootstrap import Bootstrap
+from ...state.own_records.topology_store import TopologyStore
 from .admin_commands import AdminCommands
 from .topology_changes import errors_for_clients
 

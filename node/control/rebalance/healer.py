@@ -8,16 +8,17 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, WitnessRequest
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...gossip.alignment import aligned_pause_s
-from ...ring.changes import TopologyChangeRefused
-from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import InvalidTopology, NodeState, Topology
-from ..raft.configuration import is_quorum
-from ..router.router import Router
-from ..router.scatter import ask_nodes
-from ..runtime.events import EventLog
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, WitnessRequest
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.gossip.alignment import aligned_pause_s
+from ringhold.ring.changes import TopologyChangeRefused
+from ringhold.ring.placement import ELIGIBLE_STATES
+from ringhold.ring.topology import InvalidTopology, NodeState, Topology
+
+from ...base.runtime.events import EventLog
+from ...requests.router.router import Router
+from ...requests.router.scatter import ask_nodes
+from ...state.raft.configuration import is_quorum
 from .healing_rules import FORGET_S, Decision, Evidence, Wait, WaitReason, decide, names
 from .moves import joint_halves, voters_of_moving_groups
 from .rebalancer import NOT_COMMITTED, REQUEST_S_MAX, PlacementCollector

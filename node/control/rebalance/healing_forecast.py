@@ -6,11 +6,12 @@ Runs on the leader of the system group, and applies the healer's own rule. See d
 
 from collections import Counter
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
-from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import InvalidTopology, NodeRecord, Topology
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
+from ringhold.ring.placement import ELIGIBLE_STATES
+from ringhold.ring.topology import InvalidTopology, NodeRecord, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
 from .healing_rules import Evidence, Obstacle, WaitReason, names, vacated_with_room
 from .rebalancer import CollectedPlacements, PlacementCollector
 from .room import GROWTH_FACTOR, Host, host_in

@@ -10,12 +10,13 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
-from ...api._internal.durations import duration_text
-from ...api._internal.listing import listed
-from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
-from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
-from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import NodeRecord, NodeState, Topology
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
+from ringhold.core.text.durations import duration_text
+from ringhold.core.text.listing import listed
+from ringhold.ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
+from ringhold.ring.placement import ELIGIBLE_STATES
+from ringhold.ring.topology import NodeRecord, NodeState, Topology
+
 from .hostnames import with_hostname_hint
 from .moves import blocked_moves, overfilled_by, voters_of_moving_groups
 from .rebalancer import CollectedPlacements

@@ -3,11 +3,11 @@
 from collections import defaultdict
 from collections.abc import Iterable
 
-from ...api._internal.listing import listed
-from ...api._internal.wire.addresses import is_loopback, parse_address
-from ...ring.node import NodeDescriptor
-from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import NodeRecord, Topology
+from ringhold.core.text.addresses import is_loopback, parse_address
+from ringhold.core.text.listing import listed
+from ringhold.ring.node import NodeDescriptor
+from ringhold.ring.placement import ELIGIBLE_STATES
+from ringhold.ring.topology import NodeRecord, Topology
 
 SAME_HOSTNAME_ADVICE = "If they are different machines, give each its own hostname or --host, and restart its node"
 

@@ -6,14 +6,15 @@ groups. See docs/internals/consensus.md#leaders-with-slow-links.
 
 from math import inf
 
-from ...ring.topology import NodeState
-from ..context import NodeContext
-from ..peers.bandwidth import can_send
-from ..peers.exchange import Exchange
-from ..raft.support import ASSUMED_BYTES_PER_S
-from ..replication.link_health import BACKOFF_S_MIN
-from ..replication.replication import Replication
-from ..snapshots.installation import InstallCounts
+from ringhold.ring.topology import NodeState
+
+from ...cluster.peers.bandwidth import can_send
+from ...cluster.peers.exchange import Exchange
+from ...cluster.replication.link_health import BACKOFF_S_MIN
+from ...cluster.replication.replication import Replication
+from ...cluster.snapshots.installation import InstallCounts
+from ...context import NodeContext
+from ...state.raft.support import ASSUMED_BYTES_PER_S
 
 INTERVAL_S = 2.0
 """The interval between two samples of the traffic, and between two tests."""

@@ -3,8 +3,9 @@
 The rule holds for operators, and for a new node that takes the name of a dead one. See docs/internals/cluster.md.
 """
 
-from ...ring.changes import TopologyChangeRefused
-from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, partition_of_group
+from ringhold.ring.changes import TopologyChangeRefused
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology, partition_of_group
+
 from .rebalancer import CollectedPlacements
 
 

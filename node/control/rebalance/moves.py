@@ -4,9 +4,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
-from ...api.proto.ringhold.v1 import cluster_pb2
-from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.ring.topology import SYSTEM_GROUP, Topology, partition_of_group
+
 from .rebalancer import CollectedPlacements
 from .room import Host, host_in
 from .steps import Placement

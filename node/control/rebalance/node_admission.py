@@ -8,16 +8,17 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from math import inf
 
-from ...api.errors import Overloaded, Unavailable
-from ...gossip.core.member import Member, MemberState
-from ...ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
-from ...ring.topology import InvalidTopology, Topology
-from ..membership.feature_levels import FeatureLevels
-from ..membership.old_levels import lowest_release_for
-from ..membership.standalone import is_same_machine, joiner_refusal
-from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.api.errors import Overloaded, Unavailable
+from ringhold.gossip.core.member import Member, MemberState
+from ringhold.ring.changes import TopologyChangeRefused, admit, is_node_current, update_nodes
+from ringhold.ring.topology import InvalidTopology, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...cluster.membership.feature_levels import FeatureLevels
+from ...cluster.membership.old_levels import lowest_release_for
+from ...cluster.membership.standalone import is_same_machine, joiner_refusal
+from ...cluster.replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from .majorities import MajorityNeeded, check_majorities
 from .rebalancer import CollectedPlacements, PlacementCollector
 from .topology_changes import TopologyChanges

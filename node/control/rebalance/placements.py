@@ -6,7 +6,7 @@ rebalancer ignores a report that is based on another epoch. See docs/internals/c
 
 from collections.abc import Iterable
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     ChangeReplicasReply,
     ChangeReplicasRequest,
     GroupPlacement,
@@ -17,11 +17,12 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     PlacementRequest,
     RoomReport,
 )
-from ..datadir.disk_space import Reserve
-from ..own_records.topology_store import TopologyStore
-from ..replication.membership_change import LedGroup, MembershipChangeRefused, MembershipChanges
-from ..replication.replicas import ReplicaSet
-from ..snapshots.installation import InstallCounts
+
+from ...cluster.replication.membership_change import LedGroup, MembershipChangeRefused, MembershipChanges
+from ...cluster.replication.replicas import ReplicaSet
+from ...cluster.snapshots.installation import InstallCounts
+from ...state.datadir.disk_space import Reserve
+from ...state.own_records.topology_store import TopologyStore
 from .steps import Placement
 
 

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TypeAlias
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     ChangeReplicasReply,
     ChangeReplicasRequest,
     PlacementReply,
@@ -21,15 +21,16 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ...ring.changes import complete_moves
-from ...ring.topology import InvalidTopology, NodeState, Topology
-from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
-from ..router.failures import PEER_ERRORS
-from ..router.router import Router
-from ..router.scatter import ask_nodes
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
-from ..statemachine.cost import DISK_FACTOR
+from ringhold.ring.changes import complete_moves
+from ringhold.ring.topology import InvalidTopology, NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...cluster.replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.router import Router
+from ...requests.router.scatter import ask_nodes
+from ...state.statemachine.cost import DISK_FACTOR
 from .placements import PlacementService, decode_placements
 from .room import ReportedSpace, TransferRoom
 from .steps import AddLearner, MembershipStep, Placement, next_steps, settled_members

@@ -1,10 +1,10 @@
 """Builds the parts that change the cluster: its nodes, and where replicas are."""
 
-from ..context import NodeContext
-from ..membership.cluster_membership import ClusterMembership
-from ..replication.replication import Replication
-from ..router.router import Router
-from ..snapshots.installation import InstallCounts
+from ...cluster.membership.cluster_membership import ClusterMembership
+from ...cluster.replication.replication import Replication
+from ...cluster.snapshots.installation import InstallCounts
+from ...context import NodeContext
+from ...requests.router.router import Router
 from .admin_commands import AdminCommands
 from .cluster_upgrade import ClusterUpgrade
 from .decommission import Decommission

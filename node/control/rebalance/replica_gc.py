@@ -7,13 +7,14 @@ docs/internals/cluster.md.
 
 from collections.abc import Iterator
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
-from ...ring.topology import NodeState
-from ..own_records.topology_store import TopologyStore
-from ..replication.replicas import ReplicaSet
-from ..router.failures import PEER_ERRORS
-from ..router.router import Router
-from ..runtime.clock import Clock
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import MembershipRequest, Request
+from ringhold.ring.topology import NodeState
+
+from ...base.runtime.clock import Clock
+from ...cluster.replication.replicas import ReplicaSet
+from ...requests.router.failures import PEER_ERRORS
+from ...requests.router.router import Router
+from ...state.own_records.topology_store import TopologyStore
 
 CHECK_INTERVAL_S = 1.0
 CHECKS_BEFORE_QUERY = 3

@@ -10,9 +10,10 @@ from dataclasses import dataclass, field
 from math import ceil
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport
-from ...ring.topology import Topology
-from ..replication.replica_sizes import size_on
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport
+from ringhold.ring.topology import Topology
+
+from ...cluster.replication.replica_sizes import size_on
 
 GROWTH_FACTOR = 1.25
 """A move asks for this much of a replica's size. The size is an estimate, and the replica gets a log and more rows."""

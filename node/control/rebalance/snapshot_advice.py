@@ -10,17 +10,18 @@ from contextlib import suppress
 from math import inf
 from typing import NamedTuple
 
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, SnapshotAdvice
-from ..context import NodeContext
-from ..peers.bandwidth import can_send
-from ..peers.exchange import Exchange, RequestLost, RequestNotSent
-from ..raft.standing import Standing
-from ..replication.pacer import FACTOR_MIN
-from ..replication.replication import Replication
-from ..snapshots import table_walk
-from ..snapshots.installer import INSTALLS_MAX, SnapshotInstaller
-from ..snapshots.source import may_begin_export
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, SnapshotAdvice
+
+from ...cluster.peers.bandwidth import can_send
+from ...cluster.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ...cluster.replication.pacer import FACTOR_MIN
+from ...cluster.replication.replication import Replication
+from ...cluster.snapshots import table_walk
+from ...cluster.snapshots.installer import INSTALLS_MAX, SnapshotInstaller
+from ...cluster.snapshots.source import may_begin_export
+from ...context import NodeContext
+from ...state.raft.standing import Standing
 
 INTERVAL_S = 4.0
 """The speed of a replay is measured over this time."""

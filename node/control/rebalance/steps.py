@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from ...ring.topology import Topology
-from ..replication.spread import Spread
+from ringhold.ring.topology import Topology
+
+from ...cluster.replication.spread import Spread
 from .room import Host, TransferRoom, host_in
 
 COPIES_PER_TARGET_MAX = 4

@@ -10,18 +10,19 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar
 
-from ...api.errors import Reason, Unavailable, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import EpochReply, Reply, Request
-from ...ring.access import InvalidAccessRules
-from ...ring.changes import TopologyChange, TopologyChangeRefused
-from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
-from ..own_records.topology_store import TopologyStore
-from ..peers.exchange import Respond
-from ..replication.groups import Groups
-from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
-from ..replication.proposals import Proposals
-from ..router.peer_service import in_task
-from ..statemachine.topology import TopologyOutcome, TopologyStateMachine, TopologyVerdict, encode_change
+from ringhold.api.errors import Reason, Unavailable, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import EpochReply, Reply, Request
+from ringhold.ring.access import InvalidAccessRules
+from ringhold.ring.changes import TopologyChange, TopologyChangeRefused
+from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
+
+from ...cluster.peers.exchange import Respond
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...cluster.replication.proposals import Proposals
+from ...requests.router.peer_service import in_task
+from ...state.own_records.topology_store import TopologyStore
+from ...state.statemachine.topology import TopologyOutcome, TopologyStateMachine, TopologyVerdict, encode_change
 
 PROPOSAL_S_MAX = 5.0
 """If a proposal has no outcome after this time, its outcome is unknown: the leader was probably partitioned."""

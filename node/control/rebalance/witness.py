@@ -7,15 +7,16 @@ compared (P7). See docs/internals/cluster.md, "Healing".
 from collections.abc import Callable, Hashable, Mapping
 from typing import NamedTuple
 
-from ... import __version__
-from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
-from ...gossip.alignment import aligned_pause_s
-from ...gossip.core.member import Member
-from ...ring.topology import NodeState, Topology
-from ..datadir.disk_space import Reserve
-from ..own_records.topology_store import TopologyStore
-from ..replication.liveness import Liveness
-from ..runtime.clock import Clock
+from ringhold import __version__
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
+from ringhold.gossip.alignment import aligned_pause_s
+from ringhold.gossip.core.member import Member
+from ringhold.ring.topology import NodeState, Topology
+
+from ...base.runtime.clock import Clock
+from ...cluster.replication.liveness import Liveness
+from ...state.datadir.disk_space import Reserve
+from ...state.own_records.topology_store import TopologyStore
 
 LOOK_INTERVAL_S = 0.9
 """How often a node looks at the others. It is a multiple of the heartbeat interval, so that both share a wake-up."""

@@ -19,17 +19,25 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ...api._internal.documents.edits import ZoneBudget, work_to_check, zoned_operands
-from ...api._internal.slicing import per_slice
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, NO_ANCHOR, command_id, is_drawn
-from ...api._internal.wire.status import as_repeatable, to_operation_error
-from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
-from ...api.limits import Limits, too_large
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions, owner_of
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition
-from ..replication.pending import Applied, RecordLost
+from ringhold.api.errors import InDoubt, InvalidRequest, Reason, RingholdError
+from ringhold.api.limits import Limits, too_large
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.edits import ZoneBudget, work_to_check, zoned_operands
+from ringhold.core.language.slicing import per_slice
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX, NO_ANCHOR, command_id, is_drawn
+from ringhold.core.wire.status import as_repeatable, to_operation_error
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...base.runtime.event_loop import next_slice
+from ...base.runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
+from ...base.runtime.waves import run_in_waves
+from ...cluster.replication.pending import Applied, RecordLost
+from ...state.statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
+from ...state.statemachine.encoding import Verdict
+from ...state.statemachine.levels import check_enabled
+from ...state.statemachine.operations import Command, key_of
 from ..router.anchors import (
     anchor_to_use,
     first_attempts_in_slices,
@@ -42,14 +50,7 @@ from ..router.ordered_commands import held_back, holds_back, run_in_order
 from ..router.outcomes import applied_outcome
 from ..router.records import get_response, header_of, is_stale, stale_header_of
 from ..router.response_memory import ResponseMemory, ResponseReservation
-from ..runtime.event_loop import next_slice
-from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
-from ..runtime.waves import run_in_waves
-from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
-from ..statemachine.encoding import Verdict
-from ..statemachine.levels import check_enabled
-from ..statemachine.operations import Command, key_of
-from ..transactions.mutations import (
+from .mutations import (
     MUTATIONS,
     Mutation,
     MutationRequest,
@@ -58,8 +59,8 @@ from ..transactions.mutations import (
     previous_not_allowed,
     record_not_allowed,
 )
-from ..transactions.submitter import Outcomes, Submitter
 from .patch_names import check_accepted_before, names_refusal
+from .submitter import Outcomes, Submitter
 
 OPERATION_WORK = 256
 """The work of passing on one light operation. A batch that exceeds a time slice yields before it begins."""

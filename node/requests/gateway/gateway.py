@@ -24,18 +24,31 @@ from itertools import chain
 
 import msgspec
 
-from ...api._internal.proximity import Proximity
-from ...api._internal.wire.commands import NO_ANCHOR, PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
-from ...api._internal.wire.read_tokens import reads_in, spans_shards
-from ...api._internal.wire.status import to_operation_error
-from ...api._internal.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
-from ...api.errors import Unavailable, error_for
-from ...api.limits import KIB, Limits
-from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ...ring.access import Permissions, owner_of
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition
-from ..peers.exchange import Exchange
+from ringhold.api.errors import Unavailable, error_for
+from ringhold.api.limits import KIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.wire.commands import NO_ANCHOR, PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
+from ringhold.core.wire.proximity import Proximity
+from ringhold.core.wire.read_tokens import reads_in, spans_shards
+from ringhold.core.wire.status import to_operation_error
+from ringhold.core.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.event_loop import next_slice
+from ...base.runtime.supervisor import Supervisor
+from ...cluster.peers.exchange import Exchange
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.liveness import Liveness
+from ...cluster.replication.proposals import Proposals
+from ...cluster.replication.replicas import ReplicaSet
+from ...state.statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, decode_row, value_in_row
+from ...state.statemachine.levels import check_enabled
+from ...state.statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
+from ...state.storage.engine import Engine
+from ..leader_service import LeaderService
 from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
@@ -51,10 +64,6 @@ from ..query.large_queries import LargeLaneEntry, QueryWeight
 from ..query.leader.local_query import LocalQueries
 from ..query.planning.planner import Planner
 from ..query.planning.request_filters import filter_of
-from ..replication.groups import Groups
-from ..replication.liveness import Liveness
-from ..replication.proposals import Proposals
-from ..replication.replicas import ReplicaSet
 from ..router.anchors import first_anchor_ms, lacks_anchor, sending_time_ms
 from ..router.disk_trials import check_disks
 from ..router.outcomes import applied_outcome, check_answered, read_outcome
@@ -62,27 +71,13 @@ from ..router.records import fill_record, get_response, header_of, is_stale, not
 from ..router.response_memory import ResponseMemory
 from ..router.retries import RetryConfig, RetryPolicy
 from ..router.router import Router
-from ..runtime.clock import Clock
-from ..runtime.event_loop import next_slice
-from ..runtime.supervisor import Supervisor
-from ..statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, decode_row, value_in_row
-from ..statemachine.levels import check_enabled
-from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
-from ..storage.engine import Engine
 from ..transactions.claim_prediction import ClaimPredictor
 from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.coordinator import Coordinator
 from ..transactions.local_claims import LocalClaims
-from ..transactions.mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from ..transactions.observers import Observers
 from ..transactions.plans import plan_across_shards, plan_transaction
-from ..transactions.requests import (
-    operations_of,
-    transact_response,
-    unlocked_conditions,
-)
 from ..transactions.resolver import Resolver
-from ..transactions.submitter import Submitter
 from ..transactions.turns import TransactionTurns
 from ..transactions.validation import Validation
 from ..usage.pages import UsagePages
@@ -98,8 +93,14 @@ from .bulk.first_notes import Notes, note_in
 from .bulk.key_pages import KeyPages
 from .bulk.patch_first import FirstPatches
 from .bulk.patch_matches import MatchPatches
-from .leader_service import LeaderService
+from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .patch_names import check_accepted_before, names_refusal
+from .submitter import Submitter
+from .transaction_requests import (
+    operations_of,
+    transact_response,
+    unlocked_conditions,
+)
 
 SMALL_TRANSACTION_BYTES_MAX = 256 * KIB
 

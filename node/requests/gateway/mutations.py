@@ -7,16 +7,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ...api._internal.documents.edits import edits_in
-from ...api._internal.documents.merge_patch import check_patch
-from ...api._internal.wire.status import to_operation_error
-from ...api._internal.wire.transactions import READ_LESS
-from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
-from ...api.limits import MIB, TTL_MS_MAX, Limits, name_key
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions, Right
-from ..statemachine.branches import READ_BYTES_MAX
-from ..statemachine.encoding import (
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
+from ringhold.api.limits import MIB, TTL_MS_MAX, Limits, name_key
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.edits import edits_in
+from ringhold.core.language.documents.merge_patch import check_patch
+from ringhold.core.wire.status import to_operation_error
+from ringhold.core.wire.transactions import READ_LESS
+from ringhold.ring.access import Permissions, Right
+
+from ...state.statemachine.branches import READ_BYTES_MAX
+from ...state.statemachine.encoding import (
     ABOVE_REVISION,
     CONDITION_NOT_MET,
     DUPLICATE,
@@ -30,7 +31,7 @@ from ..statemachine.encoding import (
     READS_TOO_LARGE,
     OperationResult,
 )
-from ..statemachine.operations import (
+from ...state.statemachine.operations import (
     Condition,
     ConditionKind,
     encode_delete,
@@ -41,9 +42,9 @@ from ..statemachine.operations import (
     encode_set_keeping_ttl,
     encode_touch,
 )
-from ..statemachine.patches import Edited, check_edited, encode_edited, encode_requested
-from ..statemachine.quotas import quota_error
-from ..statemachine.stored_names import public_name
+from ...state.statemachine.patches import Edited, check_edited, encode_edited, encode_requested
+from ...state.statemachine.quotas import quota_error
+from ...state.statemachine.stored_names import public_name
 
 MutationRequest: TypeAlias = (
     kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest

@@ -6,15 +6,16 @@ That either finds the earlier attempt, whose outcome the request then gets, or m
 
 from collections.abc import Iterable
 
-from ...api._internal.documents.patch_names import may_have_misread_names, misread_names
-from ...api.errors import InvalidRequest
-from ...api.proto.ringhold.v1.kv_pb2 import Edits, PatchRequest
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import Edits, PatchRequest
+from ringhold.core.language.documents.patch_names import may_have_misread_names, misread_names
+
+from ...base.runtime.slices import with_pauses
+from ...state.statemachine.encoding import Verdict
+from ...state.statemachine.operations import Command
 from ..router.anchors import first_anchor_ms, lacks_anchor
 from ..router.outcomes import check_answered, raise_verdict, read_outcome
 from ..router.router import Router
-from ..runtime.slices import with_pauses
-from ..statemachine.encoding import Verdict
-from ..statemachine.operations import Command
 
 
 async def names_refusal(patches: Iterable[PatchRequest | Edits]) -> InvalidRequest | None:

@@ -9,14 +9,15 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import starmap
 from typing import TypeAlias
 
-from ...api._internal.slicing import per_slice
-from ...api.errors import InDoubt, RingholdError, in_doubt
-from ..replication.pending import Applied
+from ringhold.api.errors import InDoubt, RingholdError, in_doubt
+from ringhold.core.language.slicing import per_slice
+
+from ...base.runtime.waves import run_in_waves
+from ...cluster.replication.pending import Applied
+from ...state.statemachine.operations import Command
 from ..router.anchors import NOTE_WORK, first_attempts_in_slices, first_attempts_ms
 from ..router.router import ClaimsNeeded, FailedAttempt, Proposal, Router
-from ..runtime.waves import run_in_waves
-from ..statemachine.operations import Command
-from .claiming_writes import ClaimingWrites
+from ..transactions.claiming_writes import ClaimingWrites
 
 Outcomes: TypeAlias = Mapping[int, Applied | RingholdError]
 """The result or the error of some commands, by their positions."""

@@ -1,27 +1,27 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
-from ...api._internal.documents.edits import (
+from ringhold.api.errors import InvalidRequest, Reason, error_for
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.edits import (
     ZoneBudget,
     with_resolved_zones,
     work_to_check,
     zoned_operands,
 )
-from ...api._internal.documents.relations import check_relation
-from ...api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_read, reads_in
-from ...api._internal.wire.status import to_operation_error
-from ...api._internal.wire.transactions import (
+from ringhold.core.language.documents.relations import check_relation
+from ringhold.core.wire.read_tokens import check_reads_together, decode_read_token, key_of_read, reads_in
+from ringhold.core.wire.status import to_operation_error
+from ringhold.core.wire.transactions import (
     TRANSACTION_OPERATIONS_MAX,
     check_operation_counts,
     too_many,
     too_many_bytes,
 )
-from ...api.errors import InvalidRequest, Reason, error_for
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.access import Permissions
-from ..router.records import get_response, is_stale, not_found, unreadable
-from ..statemachine.encoding import Outcome
-from ..statemachine.operations import (
+from ringhold.ring.access import Permissions
+
+from ...state.statemachine.encoding import Outcome
+from ...state.statemachine.operations import (
     CHECK,
     CHECK_RANGES,
     CHECK_VALUE,
@@ -31,7 +31,8 @@ from ..statemachine.operations import (
     Condition,
     encode_operation,
 )
-from ..statemachine.patches import encode_relation
+from ...state.statemachine.patches import encode_relation
+from ..router.records import get_response, is_stale, not_found, unreadable
 from .mutations import (
     MUTATIONS,
     MutationRequest,

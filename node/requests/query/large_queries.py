@@ -17,9 +17,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
-from ...api._internal.slicing import per_slice
-from ...api.limits import KIB
-from ..statemachine.query_spec import SMALL_QUERY_MAX, QuerySpec, ReadBudget
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import per_slice
+
+from ...state.statemachine.query_spec import SMALL_QUERY_MAX, QuerySpec, ReadBudget
 
 SMALL_READ_MIN = 10
 """The leaders share SMALL_QUERY_MAX in proportion to their groups. Each gets at least this many slices, because

@@ -1,28 +1,29 @@
 """The query format between nodes: `QueryRequest` and `QueryReply` of peer.proto, each encoder beside its decoder.
 
-A gateway (execution/scatter_gather.py) encodes the query and decodes the answer. A leader (gateway/leader_service.py)
+A gateway (execution/scatter_gather.py) encodes the query and decodes the answer. A leader (requests/leader_service.py)
 does the reverse. Nodes of different releases talk to each other, so both sides check what they decode.
 """
 
 from collections.abc import Iterable, Sequence
 
-from ...api._internal.aggregates.aggregations import decode_aggregation
-from ...api._internal.filters.parsing import parse_filter
-from ...api._internal.indexes.index_definitions import FIELDS_MAX
-from ...api._internal.indexes.index_fields import IndexField
-from ...api._internal.values.paths import PATH_BYTES_MAX
-from ...api._internal.wire.merge import NodeMatches
-from ...api.errors import InvalidRequest, RingholdError
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1 import peer_pb2
-from ...api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
-from ..reading.assumed_indexes import CatalogDiffers
-from ..reading.pair_counts import GroupCount, IndexCount
-from ..reading.projection import PATHS_MAX
-from ..reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
-from ..reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
-from ..statemachine.catalog import decode_catalog
-from ..statemachine.query_spec import (
+from ringhold.api.errors import InvalidRequest, RingholdError
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
+from ringhold.core.language.aggregates.aggregations import decode_aggregation
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.values.paths import PATH_BYTES_MAX
+from ringhold.core.wire.merge import NodeMatches
+
+from ...state.reading.assumed_indexes import CatalogDiffers
+from ...state.reading.pair_counts import GroupCount, IndexCount
+from ...state.reading.projection import PATHS_MAX
+from ...state.reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
+from ...state.reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
+from ...state.statemachine.catalog import decode_catalog
+from ...state.statemachine.query_spec import (
     SMALL_QUERY_MAX,
     AggregateSpec,
     CountProgress,
@@ -36,7 +37,7 @@ from ..statemachine.query_spec import (
     Sorting,
     Source,
 )
-from ..storage.keyspace import Bounds
+from ...state.storage.keyspace import Bounds
 from .leader.local_query import NodeAnswer
 
 MATCHES_MAX = 100_000

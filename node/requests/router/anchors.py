@@ -19,13 +19,14 @@ Only `anchor_ms` and `sent_ms` get into a log. The other three are *lacking* anc
 
 from collections.abc import Sequence
 
-from ...api._internal.slicing import per_slice
-from ...api._internal.wire.commands import ANCHOR_WANTED, NO_ANCHOR, PROVISIONAL_ANCHORS
-from ...api.errors import Reason, RingholdError, error_for
-from ..runtime.event_loop import next_slice
-from ..statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ..statemachine.operations import Command
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.core.language.slicing import per_slice
+from ringhold.core.wire.commands import ANCHOR_WANTED, NO_ANCHOR, PROVISIONAL_ANCHORS
+
+from ...base.runtime.event_loop import next_slice
+from ...state.statemachine.anchor_notes import names_first_attempt, note_name, note_places_ms
+from ...state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ...state.statemachine.operations import Command
 from .outcomes import check_answered, read_outcome
 from .router import Router
 

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Callable, Iterable
 from math import inf
 
-from ..peers.exchange import RequestLost
-from ..peers.request_queue import WORKING_CHECK_S
-from ..replication.pending import Applied
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.peers.request_queue import WORKING_CHECK_S
+from ...cluster.replication.pending import Applied
 
 INTERVAL_S_MIN = 0.005
 """The least time between two runs, each of which visits all waits. A wait may end this much too late."""

@@ -10,9 +10,10 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from ...api._internal.wire.commands import ANCHOR_WANTED
-from ...api.errors import Reason, RingholdError
-from ..statemachine.operations import Command
+from ringhold.api.errors import Reason, RingholdError
+from ringhold.core.wire.commands import ANCHOR_WANTED
+
+from ...state.statemachine.operations import Command
 from .router import Router
 
 

@@ -1,9 +1,17 @@
 """The errors of a request to another node, and their form in a reply."""
 
-from ...api.errors import Reason, RingholdError, error_for, number_in
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Failure
-from ..peers.exchange import RequestLost, RequestNotSent
-from ..replication.pending import AnchorOutOfRange, DiskFullForNow, KeysLocked, LeadershipLost, NotLeader, RecordLost
+from ringhold.api.errors import Reason, RingholdError, error_for, number_in
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure
+
+from ...cluster.peers.exchange import RequestLost, RequestNotSent
+from ...cluster.replication.pending import (
+    AnchorOutOfRange,
+    DiskFullForNow,
+    KeysLocked,
+    LeadershipLost,
+    NotLeader,
+    RecordLost,
+)
 
 UNANSWERED = (NotLeader, RequestNotSent, RequestLost)
 """The errors of a request that reached no leader or lost its reply. Another attempt or node may succeed."""

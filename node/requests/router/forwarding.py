@@ -2,7 +2,7 @@
 
 A call travels in one of three ways. A read of one key, or one small command, is *packed*: it shares a compact message
 with other such calls. Any other call is a request of its own. If the connection to the node is down, the request goes
-through a *relay*, a third node that reaches both. gateway/leader_service.py is the receiving side.
+through a *relay*, a third node that reaches both. requests/leader_service.py is the receiving side.
 
 An attempt waits for `timeout_s`, and then for up to `overtime_s` more while the node `is_working`.
 """
@@ -13,12 +13,13 @@ from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
 from typing import Protocol
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
-from ..peers.exchange import Exchange, RequestLost, RequestNotSent
-from ..peers.packed_calls import PackedOutcome, PackedRow
-from ..replication.liveness import Liveness
-from ..replication.pending import Applied, ReadAnswer
-from ..statemachine.operations import Command
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, RelayRequest, Reply, Request
+
+from ...cluster.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ...cluster.peers.packed_calls import PackedOutcome, PackedRow
+from ...cluster.replication.liveness import Liveness
+from ...cluster.replication.pending import Applied, ReadAnswer
+from ...state.statemachine.operations import Command
 from .failures import from_failure
 from .leader_cache import LeaderCache
 from .request_timing import RequestTimings

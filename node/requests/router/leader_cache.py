@@ -9,8 +9,9 @@ from typing import TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ...ring.topology import NodeState, Topology
-from ..raft.support import DRIFT_MAX
+from ringhold.ring.topology import NodeState, Topology
+
+from ...state.raft.support import DRIFT_MAX
 
 LOG_TIME_EXTRAPOLATION_S_MAX = 12 * 3600.0
 """An older log time is not extrapolated further: each change of an idle leader puts the estimate further ahead."""

@@ -19,12 +19,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TypeAlias
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for, in_doubt
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
-from ..replication.pending import Applied
-from ..statemachine.encoding import Verdict
-from ..statemachine.operations import Command, changed_keys
+from ringhold.api.errors import InDoubt, InvalidRequest, Reason, RingholdError, error_for, in_doubt
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ProposeRequest, Reply, Request
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+
+from ...cluster.replication.pending import Applied
+from ...state.statemachine.encoding import Verdict
+from ...state.statemachine.operations import Command, changed_keys
 from .failures import NOT_APPENDED, PEER_ERRORS
 from .forwarding import applied_in
 from .router import Router

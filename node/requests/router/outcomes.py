@@ -2,9 +2,10 @@
 
 from typing import NoReturn
 
-from ...api.errors import Overloaded, Reason, error_for
-from ..replication.pending import Applied, Mispredicted, keys_locked
-from ..statemachine.encoding import Outcome, Verdict, decode_outcome
+from ringhold.api.errors import Overloaded, Reason, error_for
+
+from ...cluster.replication.pending import Applied, Mispredicted, keys_locked
+from ...state.statemachine.encoding import Outcome, Verdict, decode_outcome
 from .records import unreadable
 
 

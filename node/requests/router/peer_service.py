@@ -3,10 +3,11 @@
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import Any, TypeAlias
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ..peers.exchange import Respond, request_failed
-from ..runtime.supervisor import Supervisor
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+
+from ...base.runtime.supervisor import Supervisor
+from ...cluster.peers.exchange import Respond, request_failed
 from .failures import PEER_ERRORS, to_failure
 
 PeerHandler: TypeAlias = Callable[[Request, Respond], Coroutine[Any, Any, None] | None]

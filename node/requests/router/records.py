@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
-from ...api.errors import Incomplete, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology, partition_of_group
-from ..statemachine.encoding import StoredRecord, decode_row
+from ringhold.api.errors import Incomplete, InvalidRequest, KeyNotFound, Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.topology import Topology, partition_of_group
+
+from ...state.statemachine.encoding import StoredRecord, decode_row
 
 CONSISTENCIES = frozenset(kv_pb2.Consistency.values())
 

@@ -9,10 +9,11 @@ from collections.abc import Iterable
 from math import inf
 from typing import Any, NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ..peers.packed_calls import PackedOutcome
-from ..replication.commit_stages import CommitStages
-from ..replication.pending import Applied
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+
+from ...cluster.peers.packed_calls import PackedOutcome
+from ...cluster.replication.commit_stages import CommitStages
+from ...cluster.replication.pending import Applied
 
 TIMINGS_MAX = 1_024
 """The most timings that are kept. Nobody takes those of fast requests, so the oldest is dropped."""

@@ -10,8 +10,8 @@ from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ...api.errors import Overloaded, Reason
-from ...api.limits import KIB
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.api.limits import KIB
 
 EXPECTED_BYTES_MIN = 64 * KIB
 EXPECTED_DECAY = 0.95

@@ -4,14 +4,15 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from ...api._internal.backoff import longest_pause_s, transfer_allowance_s
-from ...api._internal.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
-from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
-from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..peers.exchange import RequestLost
-from ..replication.pending import AnchorOutOfRange, KeysLocked, NotLeader
-from ..runtime.clock import Clock
-from ..statemachine.operations import Command, changed_keys
+from ringhold.api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, in_doubt
+from ringhold.core.wire.backoff import longest_pause_s, transfer_allowance_s
+from ringhold.core.wire.commands import ANCHOR_WANTED, PROVISIONAL_ANCHORS
+from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
+
+from ...base.runtime.clock import Clock
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.replication.pending import AnchorOutOfRange, KeysLocked, NotLeader
+from ...state.statemachine.operations import Command, changed_keys
 from .failures import UNANSWERED
 from .leader_cache import IsReachable, LeaderCache
 

@@ -18,17 +18,18 @@ from typing import Any, TypeAlias, TypeVar
 
 import msgspec
 
-from ...api._internal.proximity import Proximity
-from ...api._internal.wire.commands import NO_ANCHOR
-from ...api.errors import DataLoss, Reason, RingholdError, Unavailable
-from ...api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, Reply, Request
-from ..peers.exchange import Exchange, RequestLost, RequestNotSent
-from ..peers.packed_calls import PackedOutcome
-from ..peers.request_queue import WORKING_CHECK_S
-from ..replication.commit_stages import CommitStages
-from ..replication.groups import Groups, ReadMustWait
-from ..replication.liveness import Liveness
-from ..replication.pending import (
+from ringhold.api.errors import DataLoss, Reason, RingholdError, Unavailable
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ReadRequest, Reply, Request
+from ringhold.core.wire.commands import NO_ANCHOR
+from ringhold.core.wire.proximity import Proximity
+
+from ...cluster.peers.exchange import Exchange, RequestLost, RequestNotSent
+from ...cluster.peers.packed_calls import PackedOutcome
+from ...cluster.peers.request_queue import WORKING_CHECK_S
+from ...cluster.replication.commit_stages import CommitStages
+from ...cluster.replication.groups import Groups, ReadMustWait
+from ...cluster.replication.liveness import Liveness
+from ...cluster.replication.pending import (
     AnchorOutOfRange,
     Applied,
     DiskFullForNow,
@@ -38,11 +39,11 @@ from ..replication.pending import (
     NotLeader,
     ReadAnswer,
 )
-from ..replication.proposals import Proposals
-from ..statemachine.cost import UNCHARGED_BYTES_MAX
-from ..statemachine.dedupe import DEDUPE_WINDOW_MS
-from ..statemachine.encoding import Verdict
-from ..statemachine.operations import Command
+from ...cluster.replication.proposals import Proposals
+from ...state.statemachine.cost import UNCHARGED_BYTES_MAX
+from ...state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ...state.statemachine.encoding import Verdict
+from ...state.statemachine.operations import Command
 from .commit_timer import CommitTimer
 from .failures import NOT_APPENDED, PEER_ERRORS, UNANSWERED
 from .forwarding import Forwarder, answer_in, applied_in, rows_in

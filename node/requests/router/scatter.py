@@ -5,8 +5,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ...ring.topology import SYSTEM_GROUP
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.ring.topology import SYSTEM_GROUP
+
 from .failures import PEER_ERRORS
 from .retries import CUT_OFF_ATTEMPTS
 from .router import Router

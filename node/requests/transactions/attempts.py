@@ -11,12 +11,13 @@ from typing import TypeAlias
 
 import msgspec
 
-from ...api._internal.wire.commands import NO_ANCHOR
-from ...api.errors import Reason, error_for
-from ...api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
-from ...ring.topology import Topology
-from ..statemachine.operations import Command
-from ..statemachine.steps import encode_positions
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
+from ringhold.core.wire.commands import NO_ANCHOR
+from ringhold.ring.topology import Topology
+
+from ...state.statemachine.operations import Command
+from ...state.statemachine.steps import encode_positions
 from .claims import AttemptClaims
 from .parts import AttemptParts, PartToPrepare, TryAgain
 from .plans import (

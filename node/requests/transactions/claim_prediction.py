@@ -6,18 +6,19 @@ for the prediction. See docs/internals/transactions.md.
 
 from collections.abc import Sequence
 
-from ...api._internal.slicing import Sliced
-from ...api.errors import DataLoss
-from ...api.limits import KIB
-from ..replication.groups import Groups
-from ..replication.pending import NotLeader
-from ..replication.replicas import ReplicaSet
-from ..runtime.slices import with_pauses
-from ..statemachine.catalog import Outline
-from ..statemachine.cost import ROW_WORK
-from ..statemachine.derivation import additions_to
-from ..statemachine.encoding import NO_INDEXES, split_valid_indexes, with_derived
-from ..statemachine.operations import (
+from ringhold.api.errors import DataLoss
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import Sliced
+
+from ...base.runtime.slices import with_pauses
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.pending import NotLeader
+from ...cluster.replication.replicas import ReplicaSet
+from ...state.statemachine.catalog import Outline
+from ...state.statemachine.cost import ROW_WORK
+from ...state.statemachine.derivation import additions_to
+from ...state.statemachine.encoding import NO_INDEXES, split_valid_indexes, with_derived
+from ...state.statemachine.operations import (
     CONDITIONAL,
     ENTRIES,
     OPCODES,
@@ -27,10 +28,10 @@ from ..statemachine.operations import (
     split_operation,
     split_transaction,
 )
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.steps import GRANTS_MAX
-from ..statemachine.unique_entries import name_of
-from ..storage.checksums import Damaged
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.steps import GRANTS_MAX
+from ...state.statemachine.unique_entries import name_of
+from ...state.storage.checksums import Damaged
 from .plans import CommitPlan
 
 RECORD_BYTES_MAX = 64 * KIB

@@ -15,18 +15,19 @@ from contextlib import ExitStack
 from itertools import chain
 from math import inf
 
-from ...api.errors import Overloaded, Reason, RingholdError
-from ...api.proto.ringhold.storage.v1.records_pb2 import Decision
-from ...ring.topology import Topology
-from ..replication.pending import Applied
-from ..replication.proposals import BUILD_ID_PREFIX
+from ringhold.api.errors import Overloaded, Reason, RingholdError
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Decision
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.shared_slots import SharedSlots
+from ...cluster.replication.pending import Applied
+from ...cluster.replication.proposals import BUILD_ID_PREFIX
+from ...state.statemachine.encoding import Verdict
+from ...state.statemachine.operations import Command
+from ...state.statemachine.steps import CANDIDATES_MAX
 from ..router.outcomes import applied_outcome
 from ..router.router import ClaimsNeeded
-from ..runtime.clock import Clock
-from ..runtime.shared_slots import SharedSlots
-from ..statemachine.encoding import Verdict
-from ..statemachine.operations import Command
-from ..statemachine.steps import CANDIDATES_MAX
 from .coordinator import STEP_S_MAX, Coordinator
 from .parts import TryAgain, report_in
 from .plans import CommitPlan, ProbedClaim, plan_command

@@ -12,14 +12,22 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
 from typing import TypeAlias, TypeVar
 
-from ...api._internal.wire.claims import key_of_claim
-from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, PartName, TransactionStep, UniqueEntry
-from ...ring.hashing import partition_of
-from ...ring.topology import group_of_partition
-from ..replication.pending import KeysLocked
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
+    Branch,
+    Claim,
+    Grant,
+    PartName,
+    TransactionStep,
+    UniqueEntry,
+)
+from ringhold.core.wire.claims import key_of_claim
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+from ...cluster.replication.pending import KeysLocked
+from ...state.statemachine.steps import CANDIDATES_MAX, CLAIMS_PER_PART_MAX, GRANTS_MAX, PROBES_PER_PART_MAX
+from ...state.statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refusal
 from ..router.records import unreadable
-from ..statemachine.steps import CANDIDATES_MAX, CLAIMS_PER_PART_MAX, GRANTS_MAX, PROBES_PER_PART_MAX
-from ..statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refusal
 from .parts import AttemptParts, PartToPrepare, Prepared, TryAgain
 from .plans import CommitPlan, ProbedClaim, group_of_key, refuse
 

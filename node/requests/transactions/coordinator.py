@@ -26,19 +26,20 @@ from typing import Any
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ...api.errors import InDoubt, Reason, RingholdError, Unavailable, error_for, in_doubt
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, PartName
-from ...ring.topology import SYSTEM_GROUP, Topology
-from ..replication.pending import Applied, KeysLocked
+from ringhold.api.errors import InDoubt, Reason, RingholdError, Unavailable, error_for, in_doubt
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, PartName
+from ringhold.ring.topology import SYSTEM_GROUP, Topology
+
+from ...base.runtime.supervisor import Supervisor
+from ...cluster.replication.pending import Applied, KeysLocked
+from ...state.statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
+from ...state.statemachine.operations import Command, Condition
+from ...state.statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is_valid_decision
 from ..router.outcomes import raise_verdict, read_outcome
 from ..router.records import unreadable
 from ..router.router import Router
-from ..runtime.supervisor import Supervisor
-from ..statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
-from ..statemachine.operations import Command, Condition
-from ..statemachine.steps import COMMITTING, FORGOTTEN_MAX, decode_positions, is_valid_decision
 from .attempts import PrepareAttempt, observe_queries, prepare_attempt
 from .claim_prediction import ClaimPredictor
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all

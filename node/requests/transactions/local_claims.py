@@ -7,23 +7,24 @@ claim names it (P16). A lookup that is in doubt gets no answer here. See docs/in
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from ...api.errors import RingholdError
-from ...api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim
-from ...ring.topology import Topology
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim
+from ringhold.ring.topology import Topology
+
+from ...cluster.replication.pending import WAIT_SHARE, keys_locked
+from ...cluster.replication.replicas import ReplicaSet
+from ...state.reading.queries import FILTERS_MAX
+from ...state.statemachine.encoding import ROW_HEAD_BYTES, split_indexes
+from ...state.statemachine.locks import ClaimName
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.steps import ATTEMPT_BYTES, CANDIDATES_MAX
+from ...state.storage.checksums import Damaged, decode_message
+from ...state.storage.engine import Engine
+from ...state.storage.keyspace import Kind, prefix
 from ..query.leader.local_query import LocalQueries
-from ..reading.queries import FILTERS_MAX
-from ..replication.pending import WAIT_SHARE, keys_locked
-from ..replication.replicas import ReplicaSet
 from ..router.records import unreadable
 from ..router.router import Router
-from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
-from ..statemachine.locks import ClaimName
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.steps import ATTEMPT_BYTES, CANDIDATES_MAX
-from ..storage.checksums import Damaged, decode_message
-from ..storage.engine import Engine
-from ..storage.keyspace import Kind, prefix
 from .claims import group_of_claim
 from .plans import group_of_key
 

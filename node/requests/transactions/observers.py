@@ -14,13 +14,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ...api._internal.slicing import Sliced
-from ...api._internal.wire.merge import Match, merge_page, response_bytes
-from ...api._internal.wire.read_tokens import decode_read_token, is_in_scope
-from ...api._internal.wire.transactions import TRANSACTION_READS_MAX
-from ...api.errors import RingholdError
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import RingholdError
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     CONFIRMATION_CHANGED,
     CONFIRMATION_LOCKED,
     CONFIRMATION_LOST,
@@ -32,20 +28,24 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
-from ...ring.topology import Topology, group_of_partition
-from ..peers.exchange import RequestLost
-from ..query.leader.local_query import LocalQueries
-from ..reading.assumed_indexes import CatalogDiffers
-from ..replication.groups import Groups
-from ..replication.pending import NotLeader
-from ..runtime.slices import ITEM_WORK, Slice, with_pauses
-from ..statemachine.encoding import EXPIRING_ROW, split_expiry
-from ..statemachine.expiry import NEVER, expiry_time_ms
-from ..statemachine.operations import CONTENT_KEEPING_KINDS
-from ..statemachine.parts import Part
-from ..statemachine.query_spec import Output, PageLimits, QuerySpec, RecordTest, Source
-from ..statemachine.range_checks import (
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.wire.merge import Match, merge_page, response_bytes
+from ringhold.core.wire.read_tokens import decode_read_token, is_in_scope
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...base.runtime.slices import ITEM_WORK, Slice, with_pauses
+from ...cluster.peers.exchange import RequestLost
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.pending import NotLeader
+from ...state.reading.assumed_indexes import CatalogDiffers
+from ...state.statemachine.encoding import EXPIRING_ROW, split_expiry
+from ...state.statemachine.expiry import NEVER, expiry_time_ms
+from ...state.statemachine.operations import CONTENT_KEEPING_KINDS
+from ...state.statemachine.parts import Part
+from ...state.statemachine.query_spec import Output, PageLimits, QuerySpec, RecordTest, Source
+from ...state.statemachine.range_checks import (
     LOCK_WORK,
     LOOKUP_WORK,
     PASSED_BYTES_MAX,
@@ -57,11 +57,11 @@ from ..statemachine.range_checks import (
     ranges_in,
     writes_by_key,
 )
-from ..statemachine.records import RecordStateMachine, version_of
-from ..statemachine.staged import StagedBatch
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.engine import Engine, Reader, WriteBatch
-from ..storage.keyspace import (
+from ...state.statemachine.records import RecordStateMachine, version_of
+from ...state.statemachine.staged import StagedBatch
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.engine import Engine, Reader, WriteBatch
+from ...state.storage.keyspace import (
     END,
     PREFIX_BYTES,
     Bounds,
@@ -73,6 +73,7 @@ from ..storage.keyspace import (
     row_key,
     split_expiry_key,
 )
+from ..query.leader.local_query import LocalQueries
 from .plans import group_of_key
 
 OBSERVER_S_MAX = 3.0

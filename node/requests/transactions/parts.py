@@ -10,8 +10,8 @@ from typing import NamedTuple
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ...api.errors import InDoubt, Reason, RingholdError, error_for
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.errors import InDoubt, Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
     FATE_THEN,
@@ -20,13 +20,14 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Report,
     TransactionStep,
 )
-from ..replication.pending import Applied, KeysLocked
+
+from ...cluster.replication.pending import Applied, KeysLocked
+from ...state.statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
+from ...state.statemachine.operations import Command
+from ...state.statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from ..router.outcomes import read_outcome
 from ..router.records import unreadable
 from ..router.router import Router
-from ..statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
-from ..statemachine.operations import Command
-from ..statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from .plans import CommitPlan, PartitionOperations
 
 

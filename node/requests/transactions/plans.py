@@ -19,13 +19,14 @@ from typing import NamedTuple
 import msgspec
 from xxhash import xxh3_64_digest
 
-from ...api._internal.wire.commands import NO_ANCHOR
-from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, PartName, Report, TransactionStep, UniqueEntry
-from ...ring.hashing import partition_of
-from ...ring.topology import group_of_partition
-from ..statemachine.branches import READ_BYTES_MAX
-from ..statemachine.encoding import READS_TOO_LARGE, encode_effect
-from ..statemachine.operations import (
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Branch, PartName, Report, TransactionStep, UniqueEntry
+from ringhold.core.wire.commands import NO_ANCHOR
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import group_of_partition
+
+from ...state.statemachine.branches import READ_BYTES_MAX
+from ...state.statemachine.encoding import READS_TOO_LARGE, encode_effect
+from ...state.statemachine.operations import (
     CHECK,
     CHECK_RANGES,
     CONDITIONAL,
@@ -44,8 +45,8 @@ from ..statemachine.operations import (
     split_operation,
     split_transaction,
 )
-from ..statemachine.steps import CANDIDATES_MAX, GAINED_MAX, encode_positions
-from ..statemachine.unique_entries import gain_digest
+from ...state.statemachine.steps import CANDIDATES_MAX, GAINED_MAX, encode_positions
+from ...state.statemachine.unique_entries import gain_digest
 
 CONDITIONAL_CHECK = CHECK | CONDITIONAL
 """The kind of operation that compares the version or the existence of a record."""

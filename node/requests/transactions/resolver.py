@@ -8,17 +8,18 @@ from collections.abc import Callable, Coroutine, Hashable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName, TransactionStep
-from ...ring.topology import Topology
-from ..replication.pending import Applied
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FATE_ABORT, Decision, Fate, PartName, TransactionStep
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.supervisor import Supervisor
+from ...cluster.replication.pending import Applied
+from ...state.statemachine.operations import Command
+from ...state.statemachine.parts import Part
+from ...state.statemachine.records import RecordStateMachine
+from ...state.statemachine.steps import FORGOTTEN_MAX
 from ..router.failures import PEER_ERRORS
 from ..router.router import Router
-from ..runtime.supervisor import Supervisor
-from ..statemachine.operations import Command
-from ..statemachine.parts import Part
-from ..statemachine.records import RecordStateMachine
-from ..statemachine.steps import FORGOTTEN_MAX
 from .coordinator import Coordinator, is_partition
 from .parts import finish_commands, inquire, run_all
 

@@ -12,11 +12,12 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import Grant, TransactionStep
-from ...ring.topology import Topology
-from ..runtime.clock import Clock
-from ..statemachine.operations import Command
-from ..statemachine.steps import GRANTS_MAX
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Grant, TransactionStep
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.clock import Clock
+from ...state.statemachine.operations import Command
+from ...state.statemachine.steps import GRANTS_MAX
 from .attempts import step_without_reports
 from .claims import AttemptClaims, group_of_claim
 from .parts import AttemptParts, PartToPrepare, given_up

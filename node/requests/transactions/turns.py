@@ -15,12 +15,13 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
-from ...api.errors import InvalidRequest, Overloaded, Reason
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import turns_pb2
-from ...ring.access import Permissions, Right
-from ..runtime.clock import Clock
+from ringhold.api.errors import InvalidRequest, Overloaded, Reason
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import turns_pb2
+from ringhold.core.wire.transactions import TRANSACTION_OPERATIONS_MAX
+from ringhold.ring.access import Permissions, Right
+
+from ...base.runtime.clock import Clock
 
 LEASE_S = 2.0
 """How long a ticket stays without a request. Higher: a client that dies holds up its rivals for longer. Lower: a slow

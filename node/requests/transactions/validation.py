@@ -7,9 +7,8 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ...api._internal.wire.read_tokens import encode_read_token
-from ...api.errors import Reason, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import (
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     CONFIRMATION_LOCKED,
     CONFIRMATION_LOST,
     CONFIRMATION_UNCHANGED,
@@ -20,12 +19,14 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Reply,
     Request,
 )
-from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ringhold.core.wire.read_tokens import encode_read_token
+
+from ...state.statemachine.operations import Condition
+from ...state.statemachine.range_checks import DIGEST_BYTES, combine_digests
 from ..router.failures import PEER_ERRORS, UNANSWERED
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders
-from ..statemachine.operations import Condition
-from ..statemachine.range_checks import DIGEST_BYTES, combine_digests
 from .observers import Observers, groups_of_read
 from .plans import group_of_key
 

@@ -4,13 +4,14 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple
 
-from ...api.errors import DataLoss
-from ...api.limits import MIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
-from ...api.proto.ringhold.v1.usage_pb2 import PrefixUsage
+from ringhold.api.errors import DataLoss
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
+from ringhold.api.proto.ringhold.v1.usage_pb2 import PrefixUsage
+
+from ...base.runtime.event_loop import next_slice
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders
-from ..runtime.event_loop import next_slice
 from .pages import GROUPS_PER_REQUEST_MAX, PAGE_ROWS_MAX, UsagePages
 from .tree import Levels, PrefixTree
 

@@ -1,18 +1,19 @@
 """The leader's side of a count: it sums the next rows of each partition by prefix, in one slice for each (P8)."""
 
-from ...api.errors import InvalidRequest, RingholdError
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
-from ...ring.topology import SYSTEM_GROUP
+from ringhold.api.errors import InvalidRequest, RingholdError
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, UsagePage, UsageReply, UsageRequest
+from ringhold.ring.topology import SYSTEM_GROUP
+
+from ...base.runtime.event_loop import next_slice
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.pending import only_copy_damaged
+from ...cluster.replication.replicas import ReplicaSet
+from ...state.statemachine.encoding import ROW_HEAD_BYTES, split_expiry
+from ...state.statemachine.sizes import sizes_of
+from ...state.storage.checksums import Damaged, verify_checksum
+from ...state.storage.keyspace import PREFIX_BYTES, Bounds, keys_with_prefix, row_ranges
 from ..query.leader.local_query import LocalQueries
-from ..replication.groups import Groups
-from ..replication.pending import only_copy_damaged
-from ..replication.replicas import ReplicaSet
-from ..runtime.event_loop import next_slice
-from ..statemachine.encoding import ROW_HEAD_BYTES, split_expiry
-from ..statemachine.sizes import sizes_of
-from ..storage.checksums import Damaged, verify_checksum
-from ..storage.keyspace import PREFIX_BYTES, Bounds, keys_with_prefix, row_ranges
 from .tree import PREFIX_OVERHEAD_BYTES, Levels
 
 GROUPS_PER_REQUEST_MAX = 32

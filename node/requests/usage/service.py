@@ -5,17 +5,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from ...api._internal.keys import common_prefixes
-from ...api.errors import Incomplete, InvalidRequest, Overloaded, Reason, RingholdError, error_for, format_key
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1.kv_pb2 import ScanRequest
-from ...api.proto.ringhold.v1.usage_pb2 import CountUsageRequest, CountUsageResponse, PrefixUsage
-from ...ring.access import Permissions, Right
-from ...ring.topology import Topology, group_of_partition
+from ringhold.api.errors import Incomplete, InvalidRequest, Overloaded, Reason, RingholdError, error_for, format_key
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
+from ringhold.api.proto.ringhold.v1.usage_pb2 import CountUsageRequest, CountUsageResponse, PrefixUsage
+from ringhold.core.language.keys import common_prefixes
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import Topology, group_of_partition
+
+from ...base.runtime.supervisor import Supervisor
 from ..query.execution.scan_pages import check_selection, selected_groups
 from ..router.records import incomplete_error
 from ..router.router import Router
-from ..runtime.supervisor import Supervisor
 from .counting import TreeCount, TreeSpec
 from .pages import UsagePages
 from .tree import DEPTH_DEFAULT, SEPARATORS_DEFAULT, check_shape, checked_limit

@@ -9,9 +9,9 @@ import re
 from dataclasses import dataclass, field
 from heapq import heappop, heappush, heappushpop
 
-from ...api._internal.keys import prefix_end
-from ...api.errors import InvalidRequest, Reason
-from ...api.proto.ringhold.v1.usage_pb2 import PrefixUsage
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1.usage_pb2 import PrefixUsage
+from ringhold.core.language.keys import prefix_end
 
 SEPARATORS_DEFAULT = b"/:"
 SEPARATORS_MAX = 16

@@ -9,13 +9,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from math import inf
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
+
+from ...base.runtime.event_loop import next_slice
+from ...base.runtime.slices import Slice
+from ...base.runtime.supervisor import Supervisor
+from ...state.statemachine.history import decode_change
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders, ask_node, by_leader
-from ..runtime.event_loop import next_slice
-from ..runtime.slices import Slice
-from ..runtime.supervisor import Supervisor
-from ..statemachine.history import decode_change
 from .local_history import WAIT_S, LocalHistory
 from .positions import GroupChanges, Positions
 from .selections import Watcher

@@ -4,23 +4,24 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
-from ...api.errors import Overloaded, Unavailable
-from ...api.limits import KIB
-from ...api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ...ring.topology import SYSTEM_GROUP, Topology
+from ringhold.api.errors import Overloaded, Unavailable
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryReply, HistoryRequest
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.ring.topology import SYSTEM_GROUP, Topology
+
+from ...base.runtime.clock import Clock
+from ...cluster.replication.groups import Groups
+from ...cluster.replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
+from ...cluster.replication.proposals import Proposals
+from ...cluster.replication.replicas import ReplicaSet
+from ...state.statemachine.history import RENEW_AFTER_MS, size_of, terms_in
+from ...state.statemachine.operations import KEEP_ELASTIC_HISTORY, Command, encode_operation
+from ...state.statemachine.records import RecordStateMachine
+from ...state.storage.checksums import Damaged
+from ...state.storage.engine import Engine
+from ...state.storage.keyspace import END
 from ..query.leader.local_query import LocalQueries
-from ..replication.groups import Groups
-from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
-from ..replication.proposals import Proposals
-from ..replication.replicas import ReplicaSet
-from ..runtime.clock import Clock
-from ..statemachine.history import RENEW_AFTER_MS, size_of, terms_in
-from ..statemachine.operations import KEEP_ELASTIC_HISTORY, Command, encode_operation
-from ..statemachine.records import RecordStateMachine
-from ..storage.checksums import Damaged
-from ..storage.engine import Engine
-from ..storage.keyspace import END
 
 WAIT_S = 1.0
 """How long a request waits for a change. Raising it: idle watches cost less, and a leader that hangs is left later."""

@@ -11,14 +11,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, cast
 
-from ...api._internal.wire.watch_token import WatchToken
-from ...api.errors import Compacted, Reason
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import partition_of_group
+from ringhold.api.errors import Compacted, Reason
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.watch_token import WatchToken
+from ringhold.ring.topology import partition_of_group
+
+from ...state.statemachine.history import StoredChange
 from ..router.records import fill_record
-from ..statemachine.history import StoredChange
 from .selections import Watcher, WatcherIndex
 
 UNANSWERED_S_MAX = 3.0

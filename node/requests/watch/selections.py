@@ -6,16 +6,17 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Literal, NamedTuple
 
-from ...api._internal.indexes.index_definitions import FIELDS_MAX
-from ...api._internal.indexes.index_values import COMPOUND, FIELD_END
-from ...api._internal.wire.page_token import query_checksum
-from ...api._internal.wire.watch_token import decode_watch_token, token_bytes
-from ...api.errors import InvalidRequest, Reason
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition, partition_of_group
-from ..statemachine.history import StoredChange
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_values import COMPOUND, FIELD_END
+from ringhold.core.wire.page_token import query_checksum
+from ringhold.core.wire.watch_token import decode_watch_token, token_bytes
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition, partition_of_group
+
+from ...state.statemachine.history import StoredChange
 
 INDEXED_PREFIX_BYTES_MAX = 64
 """Longer prefixes are indexed by their beginning. It limits the lookups for one change (P8)."""

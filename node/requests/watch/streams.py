@@ -10,9 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from math import ceil
 
-from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api._internal.wire.status import to_operation_error
-from ...api.errors import (
+from ringhold.api.errors import (
     TRANSIENT_ERRORS,
     Compacted,
     Conflict,
@@ -24,14 +22,17 @@ from ...api.errors import (
     error_for,
     format_key,
 )
-from ...api.limits import MIB, Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology
+from ringhold.api.limits import MIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.wire.status import to_operation_error
+from ringhold.ring.topology import Topology
+
+from ...base.runtime.event_loop import next_slice
 from ..query.planning.planner import Planner
 from ..query.planning.selection_ranges import equal_values
 from ..router.response_memory import ResponseMemory
 from ..router.retries import isolated_error
-from ..runtime.event_loop import next_slice
 from .change_feed import ChangeFeed
 from .positions import GroupChanges
 from .selections import Watcher, fits_token, foreign_token, new_watcher

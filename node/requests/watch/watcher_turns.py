@@ -8,7 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, TypeAlias
 
-from ...api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
 from ..router.records import incomplete_error
 from .positions import UNANSWERED_S_MAX, GroupChanges, Positions
 from .selections import ANY_SELECTION, Watcher

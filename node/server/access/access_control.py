@@ -6,17 +6,18 @@ from typing import Any, TypeAlias
 from google.protobuf.message import Message
 from google.protobuf.text_format import MessageToString
 
-from ....api._internal.indexes.index_definitions import PREFIX_BYTES_MAX
-from ....api._internal.wire.status import to_operation_error
-from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
-from ....api.limits import KIB
-from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ....api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
-from ....ring.access import AccessRules
-from ...peers.unauthenticated_callers import host_of
-from ...runtime.clock import Clock
-from ...runtime.events import EventLog
-from ...runtime.log_limit import LogRateLimit
+from ringhold.api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.core.language.indexes.index_definitions import PREFIX_BYTES_MAX
+from ringhold.core.wire.status import to_operation_error
+from ringhold.ring.access import AccessRules
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
+from ...base.runtime.log_limit import LogRateLimit
+from ...cluster.peers.unauthenticated_callers import host_of
 from .authentication import Authentication, token_id
 from .caller import Caller
 from .rate_limits import RateLimits

@@ -3,9 +3,10 @@
 from collections.abc import Callable, Mapping
 from hashlib import sha256
 
-from ....api.errors import Reason, RingholdError, error_for
-from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
-from ...runtime.clock import wall_clock_ms
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
+
+from ...base.runtime.clock import wall_clock_ms
 from .caller import Caller
 
 SCHEME = "bearer "

@@ -4,10 +4,11 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....api._internal.backoff import REFUSALS_KEY
-from ....api.errors import CLIENT_RELEASE_KEY, number_in
-from ....ring.access import AccessRules, Permissions
-from ...tls.subject import Subject
+from ringhold.api.errors import CLIENT_RELEASE_KEY, number_in
+from ringhold.core.wire.backoff import REFUSALS_KEY
+from ringhold.ring.access import AccessRules, Permissions
+
+from ...base.tls.subject import Subject
 
 PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip", "via"})
 """Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""

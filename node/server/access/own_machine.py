@@ -8,9 +8,10 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from ....api._internal.host.system import control_device
-from ....api._internal.wire.addresses import is_ip, is_loopback
-from ...peers.unauthenticated_callers import host_of
+from ringhold.core.host.system import control_device
+from ringhold.core.text.addresses import is_ip, is_loopback
+
+from ...cluster.peers.unauthenticated_callers import host_of
 
 SIOCETHTOOL = 0x8946
 ETHTOOL_GDRVINFO = 3

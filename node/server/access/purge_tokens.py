@@ -4,9 +4,10 @@ import hmac
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from ....api.proto.ringhold.v1.cluster_pb2 import ContinuePurgeRequest
-from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ...purge.position import foreign_token
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ContinuePurgeRequest
+from ringhold.gossip.cluster_secrets import ClusterSecrets, prove
+
+from ...control.purge.position import foreign_token
 
 SIGNATURE_BYTES = 32
 

@@ -10,12 +10,13 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message
 
-from ....api._internal.wire.transactions import keys_of_transaction
-from ....api.errors import RateLimited, Reason
-from ....api.limits import KIB
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import AccessRules, Permissions
-from ...runtime.clock import Clock
+from ringhold.api.errors import RateLimited, Reason
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.transactions import keys_of_transaction
+from ringhold.ring.access import AccessRules, Permissions
+
+from ...base.runtime.clock import Clock
 from .rights import AccessPolicy
 
 REQUESTS, WRITTEN_BYTES = "requests", "written_bytes"

@@ -7,11 +7,12 @@ reserved no names, and an application whose records have entries under one must 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TypeAlias
 
-from ....api.errors import Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
-from ....api.proto.api import distributed_storage_engine_pb2 as engine_pb2
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, Right
-from ...runtime.clock import Clock
+from ringhold.api.errors import Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.access import Permissions, Right
+
+from ...base.runtime.clock import Clock
 
 Find: TypeAlias = Callable[[str, float, Permissions], Awaitable[bool]]
 """Whether a record that the user may read has an entry in an index, or may have one. Raises RingholdError."""

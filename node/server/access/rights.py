@@ -8,16 +8,17 @@ from collections.abc import Callable, Mapping, MutableSequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
-from ....api._internal.indexes.selections import requested_definition
-from ....api._internal.wire.read_tokens import decode_read_token
-from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
-from ....ring.access import Permissions, Right
-from ...gateway.bulk.delete_matches import affected_prefixes
-from ...query.execution.scan_pages import RangeRequest, selected_keys
-from ...statemachine.stored_names import public_name
-from ...storage.keyspace import keys_with_prefix
-from ...usage.service import readable_scopes
+from ringhold.api.errors import Reason, RingholdError, error_for, format_key
+from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
+from ringhold.core.language.indexes.selections import requested_definition
+from ringhold.core.wire.read_tokens import decode_read_token
+from ringhold.ring.access import Permissions, Right
+
+from ...requests.gateway.bulk.delete_matches import affected_prefixes
+from ...requests.query.execution.scan_pages import RangeRequest, selected_keys
+from ...requests.usage.service import readable_scopes
+from ...state.statemachine.stored_names import public_name
+from ...state.storage.keyspace import keys_with_prefix
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
 """A permission check. It raises AccessDenied (PERMISSION_DENIED) if the user may not make the request."""

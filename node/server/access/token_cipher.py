@@ -10,12 +10,12 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from ....api._internal.wire.page_token import check_intact, invalid_token
-from ....api.errors import InvalidRequest
-from ....api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
-from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
-from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ....ring.access import Permissions, Right
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.wire.page_token import check_intact, invalid_token
+from ringhold.gossip.cluster_secrets import ClusterSecrets, prove
+from ringhold.ring.access import Permissions, Right
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

@@ -9,8 +9,9 @@ from collections.abc import Container
 from dataclasses import dataclass
 from typing import Literal
 
-from ....api._internal.open_nodes import FIRST_USER_COMMAND
-from ....api.errors import Reason, error_for
+from ringhold.api.errors import Reason, error_for
+from ringhold.core.text.open_nodes import FIRST_USER_COMMAND
+
 from .caller import Caller
 from .own_machine import ip_of, is_from_this_machine
 from .unix_users import UnknownUnixUser

@@ -22,9 +22,10 @@ from itertools import count
 from math import inf, sqrt
 from typing import Final, NamedTuple
 
-from ....api.errors import Overloaded, Reason
-from ....api.limits import KIB
-from ...runtime.clock import Clock
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.api.limits import KIB
+
+from ...base.runtime.clock import Clock
 from .concurrency_limit import INTERVAL_S, ConcurrencyLimit
 from .patient_requests import PATIENT_TIMEOUT_S, PatientRequests
 

@@ -1,6 +1,6 @@
 """Shares the requests that a node can process between callers, so that one of them can't keep out the others."""
 
-from ....api.errors import Overloaded, Reason
+from ringhold.api.errors import Overloaded, Reason
 
 RESERVE_RATIO = 0.25
 """How far callers with few requests may exceed the limit. A higher value admits more of them, and more load."""

@@ -10,8 +10,8 @@ from functools import cache
 from google.protobuf.descriptor import Descriptor
 from google.protobuf.internal import api_implementation
 
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import Limits
 
 FIELD_BYTES_MIN = 2
 FIELDS_PER_OPERATION = 32

@@ -2,8 +2,9 @@
 
 from msgspec import Struct
 
-from ....api.errors import Reason, error_for
-from ...runtime.clock import Clock
+from ringhold.api.errors import Reason, error_for
+
+from ...base.runtime.clock import Clock
 from ..access.caller import Caller
 from .admission import Lane
 

@@ -11,7 +11,7 @@ only as long as ordinary ones, until its refusals have stopped.
 
 from collections import OrderedDict
 
-from ...runtime.clock import Clock
+from ...base.runtime.clock import Clock
 
 PATIENT_TIMEOUT_S = 12.0
 """A request with more time than this is patient. The usual timeout of 10 s is not, also if gRPC rounds it up."""

@@ -3,11 +3,11 @@
 No check here loops over a list before it knows its length, so a refusal costs no more than parsing the message (P12).
 """
 
-from ....api._internal.wire.changes import change_invalid, check_operation_count
-from ....api.errors import Reason
-from ....api.limits import MIB, Limits, too_large
-from ....api.proto.ringhold.v1 import auth_pb2, cluster_pb2
-from ....ring.access import ACCESS_BYTES_MAX
+from ringhold.api.errors import Reason
+from ringhold.api.limits import MIB, Limits, too_large
+from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2
+from ringhold.core.wire.changes import change_invalid, check_operation_count
+from ringhold.ring.access import ACCESS_BYTES_MAX
 
 CHANGE_BYTES_MAX = MIB
 """Twice as much as the most operations need, each with the longest name of a node."""

@@ -3,7 +3,7 @@
 import sys
 from typing import Protocol
 
-from ....api.limits import KIB
+from ringhold.api.limits import KIB
 
 FRAMING_BYTES_MAX = KIB
 """About this much of a request, such as spaces between headers, is not known from what aiohttp has parsed."""

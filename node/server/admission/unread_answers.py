@@ -6,7 +6,7 @@ the memory of 256 answers of 3 MiB.
 
 from collections.abc import Callable
 
-from ....api.errors import Overloaded, Reason
+from ringhold.api.errors import Overloaded, Reason
 
 SMALL_ANSWER_BYTES_MAX = 4 * 1024
 """Smaller answers are counted only while many have not left, because this costs time for each of them."""

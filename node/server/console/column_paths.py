@@ -4,9 +4,10 @@ from itertools import pairwise
 
 import msgspec
 
-from ....api._internal.documents.json_texts import array_cuts, members_of
-from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import Path, position_of
+from ringhold.core.language.documents.json_texts import array_cuts, members_of
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.paths import Path, position_of
+
 from .value_display import TOKEN_WORK
 
 decode_elements = msgspec.json.Decoder(list[msgspec.Raw]).decode

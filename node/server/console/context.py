@@ -4,9 +4,10 @@ import shlex
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from ....api._internal.wire.addresses import is_wildcard, join_address, parse_address
-from ....api.limits import Limits
-from ....gossip.cluster_secrets import ClusterSecrets
+from ringhold.api.limits import Limits
+from ringhold.core.text.addresses import is_wildcard, join_address, parse_address
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+
 from ...config import NodeConfig
 from ..dispatcher import Dispatcher
 from ..rest.browsers import BrowserPolicy

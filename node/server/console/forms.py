@@ -1,9 +1,10 @@
 """Decodes the fields of a form or a query (application/x-www-form-urlencoded), in slices and within limits."""
 
-from ....api._internal.slicing import per_slice
-from ....api.errors import Reason
-from ....api.limits import KIB, Limits, too_large
-from ...runtime.slices import Slice
+from ringhold.api.errors import Reason
+from ringhold.api.limits import KIB, Limits, too_large
+from ringhold.core.language.slicing import per_slice
+
+from ...base.runtime.slices import Slice
 from ..rest.problems import malformed
 from ..rest.values import raw_bytes, unescape
 from .value_display import INDENTED_CHARACTERS_MAX

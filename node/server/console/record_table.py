@@ -14,11 +14,12 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ....api._internal.documents.json_layout import readable_json
-from ....api._internal.documents.json_texts import begins_like_object, masked_path, members_of, unmasked
-from ....api._internal.escaping import escaped
-from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import Path, names_of
+from ringhold.core.language.documents.json_layout import readable_json
+from ringhold.core.language.documents.json_texts import begins_like_object, masked_path, members_of, unmasked
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.paths import Path, names_of
+from ringhold.core.text.escaping import escaped
+
 from .column_paths import text_at
 from .value_display import TOKEN_WORK, token_kind
 

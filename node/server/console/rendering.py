@@ -9,14 +9,15 @@ from typing import Final
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
-from ....api._internal.escaping import escaped
-from ....api._internal.indexes.time_zones import abbreviated
-from ....api._internal.listing import count_text
-from ....api._internal.open_nodes import CLOSING_WITHOUT_OUTAGE, open_nodes_text
-from ....api.cli.index_values import index_value_text
-from ....api.cli.output import size_text
-from ....api.cli.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
-from ...runtime.slices import Slice
+from ringhold.api.views import access, changes, cluster, indexes, moves, records, snapshot_transfers
+from ringhold.api.views.index_values import index_value_text
+from ringhold.api.views.output import size_text
+from ringhold.core.language.indexes.time_zones import abbreviated
+from ringhold.core.text.escaping import escaped
+from ringhold.core.text.listing import count_text
+from ringhold.core.text.open_nodes import CLOSING_WITHOUT_OUTAGE, open_nodes_text
+
+from ...base.runtime.slices import Slice
 from .repeated_forms import new_form_id
 from .value_display import key_text, pieces, summary
 from .visit import link

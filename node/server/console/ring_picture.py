@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from math import cos, pi, sin
 
-from ....api.proto.ringhold.v1.cluster_pb2 import Move, StatusResponse, TopologyResponse
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import Move, StatusResponse, TopologyResponse
 
 SEGMENTS_MAX = 64
 """With more partitions, a segment stands for several, so that the cost of a picture is bounded (P12)."""

@@ -14,11 +14,11 @@ from typing import NamedTuple
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
-from ....api._internal.documents.base64url import decode_base64url
-from ....api._internal.documents.json_forms import token_text
-from ....api.errors import Reason, error_for
-from ....gossip.cluster_secrets import ClusterSecrets, prove
-from ....ring.access import SESSION_ID_BYTES
+from ringhold.api.errors import Reason, error_for
+from ringhold.core.language.documents.base64url import decode_base64url
+from ringhold.core.language.documents.json_forms import token_text
+from ringhold.gossip.cluster_secrets import ClusterSecrets, prove
+from ringhold.ring.access import SESSION_ID_BYTES
 
 SESSION_MS_MAX = 12 * 3_600 * 1_000
 TIME_BYTES = 8

@@ -5,7 +5,8 @@ from typing import Final
 
 from aiohttp import web
 
-from ....api.errors import Reason, error_for
+from ringhold.api.errors import Reason, error_for
+
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..rest.api import CONSOLE_PREFIX
 from ..rest.browsers import PROTECTIVE_HEADERS

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
 
-from ....api._internal.documents.json_forms import parse_bytes
-from ....api._internal.documents.json_layout import indented, on_one_line, readable_json
-from ....api._internal.escaping import UNSAFE, escape_of, escaped
-from ....api._internal.slicing import Sliced
-from ....api.cli.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
-from ....api.limits import KIB
+from ringhold.api.limits import KIB
+from ringhold.api.views.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
+from ringhold.core.language.documents.json_forms import parse_bytes
+from ringhold.core.language.documents.json_layout import indented, on_one_line, readable_json
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.text.escaping import UNSAFE, escape_of, escaped
 
 TOKEN_WORK = 64
 """The work that one step in Python adds to a slice, in addition to the bytes that it handles."""
@@ -153,7 +153,7 @@ def editable_value(value: bytes) -> Sliced[tuple[Notation, str]]:
 
     JSON is indented only if `edited_value` gives back exactly its bytes.
 
-    >>> from ringhold.api._internal.slicing import finished
+    >>> from ringhold.core.language.slicing import finished
     >>> values = b"a\nb", b"a\r\nb", b"a\r\nb\n", b"\xff", b"[1,2]", b"[1, 2]", b"[1 ,2]"
     >>> [finished(editable_value(value))[0].value for value in values]
     ['lf', 'crlf', 'base64', 'base64', 'compact', 'spaced', 'lf']

@@ -8,11 +8,12 @@ from urllib.parse import urlencode
 from aiohttp import web
 from google.protobuf.message import Message
 
-from ....api.cli.errors import UsageError
-from ....api.errors import InvalidRequest, Reason, RingholdError
-from ....api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
-from ....ring.access import Permissions, Right
-from ...runtime.clock import wall_clock_ms
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ringhold.api.views.errors import UsageError
+from ringhold.ring.access import Permissions, Right
+
+from ...base.runtime.clock import wall_clock_ms
 from ..methods import METHODS
 from ..rest.api import CONSOLE_PREFIX
 from ..rest.call import RestCall

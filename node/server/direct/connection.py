@@ -6,8 +6,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import cast
 
-from ....api._internal.wire import frames
-from ....api._internal.wire.frames import (
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.limits import KIB
+from ringhold.core.wire import frames
+from ringhold.core.wire.frames import (
     ERROR,
     HEAD,
     REQUEST,
@@ -17,12 +19,11 @@ from ....api._internal.wire.frames import (
     NodeHello,
     encode_frame,
 )
-from ....api._internal.wire.status import shortened, to_status
-from ....api.errors import Reason, RingholdError, error_for
-from ....api.limits import KIB
-from ...runtime.eager_task import EagerTask
-from ...tls.credentials import uris_in
-from ...tls.subject import Subject
+from ringhold.core.wire.status import shortened, to_status
+
+from ...base.runtime.eager_task import EagerTask
+from ...base.tls.credentials import uris_in
+from ...base.tls.subject import Subject
 from ..access.caller import Caller, peer_address
 from ..access.unix_users import PeerSocket
 from ..admission.unchecked_bytes import UncheckedBytes

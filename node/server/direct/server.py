@@ -4,9 +4,10 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from ....api._internal.wire.frames import NodeHello
-from ....api.limits import Limits
-from ...memory_budget import MemoryBudget
+from ringhold.api.limits import Limits
+from ringhold.core.wire.frames import NodeHello
+
+from ...base.memory_budget import MemoryBudget
 from ..admission.unchecked_bytes import UncheckedBytes
 from ..dispatcher import Dispatcher
 from ..tls_connections import HandshakeLog

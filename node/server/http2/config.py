@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from math import inf
 
-from ....api.limits import KIB, MIB
+from ringhold.api.limits import KIB, MIB
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

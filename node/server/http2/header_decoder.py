@@ -7,7 +7,8 @@ every block must be decoded, even that of a request which is refused.
 
 from typing import TypeAlias
 
-from ....api.limits import KIB
+from ringhold.api.limits import KIB
+
 from .headers import FIELD_OVERHEAD_BYTES, Fields, size_of
 from .huffman import InvalidBlock, decode_huffman
 

@@ -10,7 +10,8 @@ import struct
 from collections.abc import Generator
 from typing import TypeAlias
 
-from ....api.limits import KIB, MIB
+from ringhold.api.limits import KIB, MIB
+
 from .header_decoder import HeaderDecoder
 from .headers import Fields
 from .huffman import InvalidBlock

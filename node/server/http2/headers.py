@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import grpc
 
-from ....api._internal.wire.commands import REQUEST_ID_KEY
+from ringhold.core.wire.commands import REQUEST_ID_KEY
 
 Fields: TypeAlias = tuple[tuple[bytes, bytes], ...]
 Metadata: TypeAlias = Iterable[tuple[str, str | bytes]]

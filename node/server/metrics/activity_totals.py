@@ -2,12 +2,13 @@
 
 import resource
 
-from ....api.errors import Reason
-from ....api.proto.ringhold.v1.cluster_pb2 import NodeActivity
+from ringhold.api.errors import Reason
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import NodeActivity
+
+from ...base.runtime.descriptors import counted_descriptors, used_descriptors
+from ...base.runtime.histogram import BOUNDS_S, Histogram
 from ...node import RunningNode
-from ...runtime.descriptors import counted_descriptors, used_descriptors
-from ...runtime.histogram import BOUNDS_S, Histogram
-from ...storage.engine import Engine
+from ...state.storage.engine import Engine
 from ..methods import KV, METHODS, SIMPLE
 from .call_counters import CallCounters
 

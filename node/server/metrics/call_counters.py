@@ -3,8 +3,9 @@
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
-from ....api.errors import Reason
-from ...runtime.histogram import Histogram
+from ringhold.api.errors import Reason
+
+from ...base.runtime.histogram import Histogram
 from ..admission.unread_answers import UnreadAnswers
 
 OK = "OK"

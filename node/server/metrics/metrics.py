@@ -15,27 +15,28 @@ from itertools import product
 
 from prometheus_client import ProcessCollector
 
-from .... import __version__
-from ....api.errors import Reason
-from ....api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
-from ....api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
-from ....gossip.core.member import MemberState
-from ....ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
-from ...admin.expiring_tokens import expiring_users_by_day
-from ...admin.replica_survey import ReplicaSurvey, survey_replicas
-from ...backups.last_backup import last_backup, last_points, needs_backup
-from ...memory_budget import resident_bytes
+from ringhold import __version__
+from ringhold.api.errors import Reason
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
+from ringhold.gossip.core.member import MemberState
+from ringhold.ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
+
+from ...base.memory_budget import resident_bytes
+from ...base.runtime.clock import Clock, wall_clock_ms
+from ...base.runtime.event_loop import idle_s
+from ...cluster.peers.unauthenticated_callers import UnauthenticatedCallers
+from ...cluster.replication.leader_transfer import BLOCKERS
+from ...control.admin.expiring_tokens import expiring_users_by_day
+from ...control.admin.replica_survey import ReplicaSurvey, survey_replicas
+from ...control.backups.last_backup import last_backup, last_points, needs_backup
+from ...control.rebalance.healer import Healer
+from ...control.rebalance.healing_forecast import HealingForecast
+from ...control.rebalance.healing_rules import BLOCKING_REASONS
 from ...node import RunningNode
-from ...peers.unauthenticated_callers import UnauthenticatedCallers
-from ...rebalance.healer import Healer
-from ...rebalance.healing_forecast import HealingForecast
-from ...rebalance.healing_rules import BLOCKING_REASONS
-from ...replication.leader_transfer import BLOCKERS
-from ...runtime.clock import Clock, wall_clock_ms
-from ...runtime.event_loop import idle_s
-from ...statemachine.contract import StateMachine
-from ...storage.engine import Engine
-from ...storage.replica_records import DAMAGED, GONE, INSTALLING
+from ...state.statemachine.contract import StateMachine
+from ...state.storage.engine import Engine
+from ...state.storage.replica_records import DAMAGED, GONE, INSTALLING
 from ..admission.admission import Admission
 from ..methods import METHODS
 from .call_counters import NO_METHOD, OK, CallCounters

@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from math import inf
 
-from ...runtime.clock import Clock
-from ...runtime.event_loop import next_iteration
-from ...runtime.slices import Slice
+from ...base.runtime.clock import Clock
+from ...base.runtime.event_loop import next_iteration
+from ...base.runtime.slices import Slice
 from .metric_families import Family, texts_of
 
 METRICS_SHARE_MAX = 0.1

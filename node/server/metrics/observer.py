@@ -4,12 +4,13 @@ from collections.abc import Sequence
 from math import inf
 from typing import Any, NamedTuple
 
-from ....api.proto.api import distributed_storage_engine_pb2 as engine_pb2
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.proto.ringhold.v1.cluster_pb2 import RequestStages, SlowRequest
+from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import RequestStages, SlowRequest
+
+from ...cluster.peers.exchange import RequestServer
+from ...cluster.peers.unauthenticated_callers import host_of
 from ...node import RunningNode
-from ...peers.exchange import RequestServer
-from ...peers.unauthenticated_callers import host_of
 from ..access.caller import Caller
 from ..methods import BACKUPS, TURNS, USAGE, Method
 

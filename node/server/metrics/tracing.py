@@ -10,13 +10,14 @@ from typing import Any
 from opentelemetry.context import Context
 from opentelemetry.trace import Span, SpanKind, Tracer, set_span_in_context
 
-from ....api._internal.escaping import escaped
-from ....api._internal.tracing import HEADERS, PROPAGATOR, end_span, headers_of
-from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.core.host.tracing import HEADERS, PROPAGATOR, end_span, headers_of
+from ringhold.core.text.escaping import escaped
+
+from ...cluster.peers.exchange import RequestServer, Respond
+from ...cluster.replication.commit_stages import CommitStages
 from ...node import RunningNode
-from ...peers.exchange import RequestServer, Respond
-from ...replication.commit_stages import CommitStages
-from ...router.request_timing import stages_in
+from ...requests.router.request_timing import stages_in
 from ..access.caller import Caller
 from ..methods import Method
 from .observer import EndedRequest, RequestObserver, first_key

@@ -5,15 +5,16 @@ from typing import Annotated, Any, Final, cast
 
 from msgspec import UNSET, Meta, Raw, UnsetType, field, json
 
-from ....api._internal.aggregates.aggregations import GROUP_FIELDS_MAX, MEASURES_MAX
-from ....api._internal.aggregates.merging import GROUPS_MAX
-from ....api._internal.aggregates.notation import NamedAggregation
-from ....api._internal.aggregates.results import AggregateGroup, Report
-from ....api._internal.filters.parsing import FILTER_BYTES_MAX
-from ....api.errors import Reason, error_for
-from ....api.limits import too_large
-from ....api.proto.ringhold.v1.queries_pb2 import AggregateRequest
-from ...runtime.slices import with_pauses
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.limits import too_large
+from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
+from ringhold.core.language.aggregates.aggregations import GROUP_FIELDS_MAX, MEASURES_MAX
+from ringhold.core.language.aggregates.merging import GROUPS_MAX
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.aggregates.results import AggregateGroup, Report
+from ringhold.core.language.filters.parsing import FILTER_BYTES_MAX
+
+from ...base.runtime.slices import with_pauses
 from ..methods import QUERIES
 from . import models
 from .call import RestCall, Route

@@ -10,9 +10,10 @@ from dataclasses import dataclass
 import msgspec
 from aiohttp import web
 
-from ....api._internal.durations import parse_duration
-from ....api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
-from ....api.limits import Limits, too_large
+from ringhold.api.errors import CLUSTER_ID_KEY, Reason, RingholdError, error_for
+from ringhold.api.limits import Limits, too_large
+from ringhold.core.text.durations import parse_duration
+
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher
 from ..methods import METHODS, Method

@@ -5,14 +5,15 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
-from ....api._internal.documents.json_forms import json_bytes, parse_bytes, parse_token
-from ....api._internal.wire.commands import request_id_of
-from ....api._internal.wire.status import from_operation_error
-from ....api._internal.wire.transactions import OPERATOR_SIGNS, TRANSACTION_OPERATIONS_MAX, Operator
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import KIB
-from ....api.proto.ringhold.v1 import kv_pb2
-from ...runtime.event_loop import next_slice
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import json_bytes, parse_bytes, parse_token
+from ringhold.core.wire.commands import request_id_of
+from ringhold.core.wire.status import from_operation_error
+from ringhold.core.wire.transactions import OPERATOR_SIGNS, TRANSACTION_OPERATIONS_MAX, Operator
+
+from ...base.runtime.event_loop import next_slice
 from .call import RestCall, Route
 from .models import INT64_MAX, AnswerModel, Bytes, RequestModel, Written, in_slices, keyed_record_json
 from .parameters import ANCHOR, REQUEST_ID, Parameters

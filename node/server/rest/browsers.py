@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from ....api.errors import Reason, error_for
+from ringhold.api.errors import Reason, error_for
+
 from . import parameters
 
 PROTECTIVE_HEADERS: Final = (

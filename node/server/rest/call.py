@@ -10,12 +10,13 @@ from aiohttp import HttpVersion11, web
 from aiohttp.http import HttpProcessingError
 from google.protobuf.message import Message
 
-from ....api.errors import Reason, RingholdError, error_for
-from ....api.limits import Limits, too_large
-from ....api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ...runtime.reclaiming import drop_tracebacks
-from ...tls.credentials import uris_in
-from ...tls.subject import Subject
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.limits import Limits, too_large
+from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+
+from ...base.runtime.reclaiming import drop_tracebacks
+from ...base.tls.credentials import uris_in
+from ...base.tls.subject import Subject
 from ..access.caller import PROXY_HEADERS, Caller, peer_address
 from ..admission.lane_change import check_caller_present
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX

@@ -4,10 +4,11 @@ from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Meta, defstruct
 
-from ....api._internal.documents.json_forms import parse_bytes
-from ....api._internal.filters.parsing import invalid_filter
-from ....api.errors import InvalidRequest, Reason
-from ....api.proto.ringhold.v1.queries_pb2 import Criteria
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
+from ringhold.core.language.documents.json_forms import parse_bytes
+from ringhold.core.language.filters.parsing import invalid_filter
+
 from . import models
 from .parameters import Stale
 from .problems import malformed

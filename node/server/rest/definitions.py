@@ -7,11 +7,12 @@ from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, field
 
-from ....api._internal.documents.json_forms import json_bytes, parse_bytes
-from ....api._internal.filters.parsing import invalid_filter
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
-from ....api.client._core.declared_indexes import declared_index_of, empty_build_text, outdated_text
-from ....api.proto.ringhold.v1 import indexes_pb2
+from ringhold.api.client._core.declared_indexes import declared_index_of, empty_build_text, outdated_text
+from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.core.language.documents.json_forms import json_bytes, parse_bytes
+from ringhold.core.language.filters.parsing import invalid_filter
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
+
 from ..methods import INDEXES
 from . import models
 from .call import RestCall, Route

@@ -12,12 +12,13 @@ import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType, field
 
-from ....api._internal.documents.json_forms import json_bytes, parse_token, token_text
-from ....api._internal.durations import DURATION, parse_duration
-from ....api._internal.indexes.index_definitions import FIELDS_MAX
-from ....api._internal.indexes.index_values import encode_index_value, join_fields
-from ....api.errors import InvalidRequest, Reason, RingholdError, number_in
-from ....api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError, number_in
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import json_bytes, parse_token, token_text
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
+from ringhold.core.text.durations import DURATION, parse_duration
+
 from .call import RestCall, Route
 from .models import AnswerModel, RecordJson, Token, Written, WrittenIndexValue, in_slices, record_json
 from .parameters import Parameters, ValueType, text

@@ -8,9 +8,10 @@ from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
-from ....api._internal.documents import json_forms
-from ....api.proto.ringhold.v1 import kv_pb2
-from ...runtime.slices import ITEM_WORK, Slice
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents import json_forms
+
+from ...base.runtime.slices import ITEM_WORK, Slice
 
 Item = TypeVar("Item")
 Converted = TypeVar("Converted")

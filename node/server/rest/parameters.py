@@ -9,8 +9,8 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta, Struct, field
 
-from ....api._internal.documents.json_forms import TypeName
-from ....api._internal.durations import DURATION
+from ringhold.core.language.documents.json_forms import TypeName
+from ringhold.core.text.durations import DURATION
 
 ANCHOR = "Ringhold-Anchor"
 BEHIND = "Ringhold-Behind"

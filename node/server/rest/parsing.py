@@ -8,7 +8,8 @@ from typing import Any, Literal, get_type_hints
 import msgspec
 from msgspec import inspect
 
-from ....api.errors import InvalidRequest
+from ringhold.api.errors import InvalidRequest
+
 from .call import Route
 from .parameters import Parameters
 from .problems import malformed

@@ -4,9 +4,10 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType, field
 
-from ....api._internal.documents.json_forms import json_bytes, resumed_token, token_text
-from ....api.errors import InvalidRequest, Reason
-from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchMatchesRequest
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchMatchesRequest
+from ringhold.core.language.documents.json_forms import json_bytes, resumed_token, token_text
+
 from ..methods import QUERIES
 from . import models
 from .batches import json_body

@@ -4,12 +4,13 @@ from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, UnsetType
 
-from ....api._internal.documents.json_forms import parse_token, token_text
-from ....api._internal.indexes.sort_orders import split_order
-from ....api._internal.wire.positions import OFFSET_MAX
-from ....api._internal.wire.whole_cluster import selects_all_records, whole_cluster_refusal
-from ....api.errors import Reason
-from ....api.proto.ringhold.v1 import queries_pb2
+from ringhold.api.errors import Reason
+from ringhold.api.proto.ringhold.v1 import queries_pb2
+from ringhold.core.language.documents.json_forms import parse_token, token_text
+from ringhold.core.language.indexes.sort_orders import split_order
+from ringhold.core.wire.positions import OFFSET_MAX
+from ringhold.core.wire.whole_cluster import selects_all_records, whole_cluster_refusal
+
 from ..methods import QUERIES
 from . import models
 from .batches import json_body

@@ -8,8 +8,9 @@ from typing import Final
 import msgspec
 from aiohttp import web
 
-from ....api._internal.wire.status import BODY_MESSAGE_BYTES_MAX, shortened_text
-from ....api.errors import Code, InvalidRequest, Reason, RingholdError, code_of, number_in
+from ringhold.api.errors import Code, InvalidRequest, Reason, RingholdError, code_of, number_in
+from ringhold.core.wire.status import BODY_MESSAGE_BYTES_MAX, shortened_text
+
 from .models import ProblemJson
 from .parameters import ANCHOR
 

@@ -8,7 +8,9 @@ from typing import Annotated, Any, Final, TypeAlias
 from google.protobuf.message import Message
 from msgspec import UNSET, Meta, UnsetType, field
 
-from ....api._internal.documents.json_forms import (
+from ringhold.api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import (
     found_value_json,
     index_value_json,
     json_bytes,
@@ -16,15 +18,14 @@ from ....api._internal.documents.json_forms import (
     parse_token,
     token_text,
 )
-from ....api._internal.filters.parsing import invalid_filter
-from ....api._internal.indexes.index_definitions import FIELDS_MAX
-from ....api._internal.indexes.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api._internal.indexes.selections import exclude_start, require_select, selects_whole_index
-from ....api._internal.keys import key_after
-from ....api._internal.wire.filtered import Request, set_filter
-from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
-from ....api.proto.ringhold.v1 import kv_pb2
-from ...reading.queries import FILTERS_MAX, RANGES_MAX
+from ringhold.core.language.filters.parsing import invalid_filter
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_values import IndexValue, encode_index_range, encode_index_value
+from ringhold.core.language.indexes.selections import exclude_start, require_select, selects_whole_index
+from ringhold.core.language.keys import key_after
+from ringhold.core.wire.filtered import Request, set_filter
+
+from ...state.reading.queries import FILTERS_MAX, RANGES_MAX
 from . import models
 from .call import RestCall, Route
 from .parameters import Parameters, Stale, ValueType

@@ -10,16 +10,17 @@ from urllib.parse import quote
 from aiohttp import HttpVersion11, web
 from msgspec import UNSET, Meta, Raw, UnsetType, defstruct, field
 
-from ....api._internal.documents.edit_arguments import add_edit
-from ....api._internal.documents.edits import EDITS_MAX, NAMED_KINDS
-from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
-from ....api._internal.documents.merge_patch import SUMS_MAX
-from ....api._internal.durations import DURATION, NEVER, parse_ttl
-from ....api._internal.indexes.index_values import IndexValue, encode_index_value
-from ....api._internal.wire.commands import REQUEST_ID_PATTERN, request_id_of
-from ....api.errors import InvalidRequest, Reason, error_for
-from ....api.limits import KIB, TTL_MS_MAX, Limits
-from ....api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest, Reason, error_for
+from ringhold.api.limits import KIB, TTL_MS_MAX, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.edit_arguments import add_edit
+from ringhold.core.language.documents.edits import EDITS_MAX, NAMED_KINDS
+from ringhold.core.language.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
+from ringhold.core.language.documents.merge_patch import SUMS_MAX
+from ringhold.core.language.indexes.index_values import IndexValue, encode_index_value
+from ringhold.core.text.durations import DURATION, NEVER, parse_ttl
+from ringhold.core.wire.commands import REQUEST_ID_PATTERN, request_id_of
+
 from ..access.caller import PROXY_HEADERS
 from . import models
 from .call import RestCall, Route

@@ -5,12 +5,13 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from ....api._internal.documents.json_forms import json_bytes
-from ....api._internal.durations import DURATION, parse_duration
-from ....api.proto.ringhold.v1 import usage_pb2
-from ....ring.hashing import PARTITIONS_MAX
-from ....ring.topology import QUOTA_BYTES_MAX
-from ...usage.tree import DEPTH_DEFAULT, DEPTH_MAX, PREFIXES_MAX
+from ringhold.api.proto.ringhold.v1 import usage_pb2
+from ringhold.core.language.documents.json_forms import json_bytes
+from ringhold.core.text.durations import DURATION, parse_duration
+from ringhold.ring.hashing import PARTITIONS_MAX
+from ringhold.ring.topology import QUOTA_BYTES_MAX
+
+from ...requests.usage.tree import DEPTH_DEFAULT, DEPTH_MAX, PREFIXES_MAX
 from ..methods import USAGE
 from . import models
 from .call import RestCall, Route

@@ -7,11 +7,12 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from ....api._internal.documents.json_forms import TypeName, parse_bytes, parse_index_value
-from ....api._internal.indexes.index_values import IndexValue
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import KIB
-from ....api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import TypeName, parse_bytes, parse_index_value
+from ringhold.core.language.indexes.index_values import IndexValue
+
 from .models import WrittenIndexValue
 from .problems import malformed
 

@@ -12,11 +12,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from ...api._internal.host.durability import make_directory, write_durably
-from ...api._internal.host.files import utf8_text
-from ...gossip.cluster_secrets import ClusterSecrets
-from ..runtime.clock import Clock
-from ..runtime.events import EventLog
+from ringhold.core.host.durability import make_directory, write_durably
+from ringhold.core.host.files import utf8_text
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+
+from ...base.runtime.clock import Clock
+from ...base.runtime.events import EventLog
 from ..storage.permissions import denial_text
 
 SECRET_FILE = "cluster-secret"  # noqa: S105 - the name of a file

@@ -14,10 +14,11 @@ from typing import Any
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
-from ...api._internal.host.durability import write_durably
-from ...api._internal.wire.addresses import is_wildcard
-from ...gossip.core.member import GENERATION_MAX
-from ...ring.topology import FEATURE_LEVEL
+from ringhold.core.host.durability import write_durably
+from ringhold.core.text.addresses import is_wildcard
+from ringhold.gossip.core.member import GENERATION_MAX
+from ringhold.ring.topology import FEATURE_LEVEL
+
 from ..storage.directory_lock import DirectoryLock, FolderError, folder_error
 
 FORMAT_MIN = 2

@@ -8,8 +8,9 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from ...api._internal.host.durability import sync_directory
-from ..runtime.events import EventLog
+from ringhold.core.host.durability import sync_directory
+
+from ...base.runtime.events import EventLog
 from ..storage.directory_lock import folder_error
 from ..storage.synced_position import POSITION_FILE
 from .directory import DataDirectory, Identity, random_node_id

@@ -13,11 +13,12 @@ from math import ceil, inf
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeAlias
 
-from ...api._internal.host.durability import FILE_MODE
-from ...api._internal.host.system import allocate
-from ...api.limits import MIB
+from ringhold.api.limits import MIB
+from ringhold.core.host.durability import FILE_MODE
+from ringhold.core.host.system import allocate
+
+from ...base.runtime.clock import Clock
 from ..raft.support import DiskRoom
-from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR
 from ..storage.directory_lock import folder_error
 from ..storage.engine import CompactionSpace

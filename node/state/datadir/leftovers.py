@@ -6,8 +6,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
-from ...api._internal.host.durability import sync_file
-from ...api._internal.local.locks import LOG_FILE
+from ringhold.core.host.durability import sync_file
+from ringhold.core.local.locks import LOG_FILE
+
 from ..storage.directory_lock import FolderError
 from .directory import read_identity
 from .process_directories import FOLDER_NAME

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from ..runtime.clock import Clock
+from ...base.runtime.clock import Clock
 from ..storage.engine import Engine
 
 IDLE_PAUSE_S = 5.0

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
-from ...api._internal.local.layouts import belongs_to_dev, dev_command, dev_nodes, holds_node
+from ringhold.core.local.layouts import belongs_to_dev, dev_command, dev_nodes, holds_node
 
 
 def refusal_for_serve(directory: Path, *, seeds: Sequence[str], bootstrap_expect: int | None) -> str | None:

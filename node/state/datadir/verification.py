@@ -14,17 +14,18 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ...api._internal.host.durability import make_directory, sync_directory, write_durably
-from ...api._internal.keys import prefix_end
-from ...gossip.core.member import Member
-from ...gossip.core.wire import decode
-from ...ring.topology import InvalidTopology, Topology
+from ringhold.core.host.durability import make_directory, sync_directory, write_durably
+from ringhold.core.language.keys import prefix_end
+from ringhold.gossip.core.member import Member
+from ringhold.gossip.core.wire import decode
+from ringhold.ring.topology import InvalidTopology, Topology
+
+from ...base.runtime.events import EventLog
 from ..own_records.known_members import MEMBER_PREFIX, MEMBERS_PER_SCAN, load_known_members
 from ..own_records.rebuilt_engine import LOST_DISKS_PAGE, REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
 from ..own_records.reported_positions import REPORTED_POSITION_PREFIX, ReportedPosition, load_reported_positions
 from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
-from ..runtime.events import EventLog
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.directory_lock import FolderError, folder_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch

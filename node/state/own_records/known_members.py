@@ -3,10 +3,11 @@
 from collections.abc import Iterable
 from contextlib import suppress
 
-from ...api._internal.keys import prefix_end
-from ...gossip.core.member import Member, as_unseen
-from ...gossip.core.wire import WireError, decode, encode
-from ..runtime.supervisor import Supervisor
+from ringhold.core.language.keys import prefix_end
+from ringhold.gossip.core.member import Member, as_unseen
+from ringhold.gossip.core.wire import WireError, decode, encode
+
+from ...base.runtime.supervisor import Supervisor
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Engine, Row, WriteBatch
 from ..storage.keyspace import node_key

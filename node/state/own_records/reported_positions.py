@@ -12,9 +12,10 @@ from struct import Struct
 
 from xxhash import xxh3_128_digest
 
-from ...api._internal.keys import prefix_end
-from ...api.proto.ringhold.internal.v1 import peer_pb2
-from ..runtime.clock import Clock
+from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
+from ringhold.core.language.keys import prefix_end
+
+from ...base.runtime.clock import Clock
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key

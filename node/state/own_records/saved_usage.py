@@ -1,4 +1,4 @@
-"""The stored usage counters of quotas, which save a start from reading their records. See node/usage/.
+"""The stored usage counters of quotas, which save a start from reading their records. See node/requests/usage/.
 
 A group's counters are valid only if the newest of them names the group's present state. So whatever changes the rows
 without updating them, such as an earlier release, a snapshot or `ringhold recover`, also voids them.
@@ -8,7 +8,8 @@ from collections.abc import Callable
 
 import msgspec
 
-from ...api._internal.keys import prefix_end
+from ringhold.core.language.keys import prefix_end
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import node_key

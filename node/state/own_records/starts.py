@@ -10,7 +10,8 @@ from operator import attrgetter
 from struct import Struct
 from typing import NamedTuple
 
-from ...api._internal.keys import prefix_end
+from ringhold.core.language.keys import prefix_end
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key

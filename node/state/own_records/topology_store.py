@@ -5,7 +5,8 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ...ring.topology import Topology
+from ringhold.ring.topology import Topology
+
 from ..statemachine.initial_replicas import stage_initial_replicas
 from ..storage.checksums import add_checksum, verify_checksum
 from ..storage.engine import Engine, WriteBatch

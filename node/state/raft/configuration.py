@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
+from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 
 
 class ReplicaDescriptor(NamedTuple):

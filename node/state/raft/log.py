@@ -11,7 +11,8 @@ from typing import TypeAlias
 
 import msgspec
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import LogEntry
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
+
 from .entry_sizes import EntrySizes
 
 ENTRIES_IN_MEMORY_MAX = 64

@@ -2,8 +2,8 @@
 
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1 import peer_pb2 as peer
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
+from ringhold.api.proto.ringhold.internal.v1 import peer_pb2 as peer
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
 
 APPEND, APPEND_RESPONSE = peer.RAFT_KIND_APPEND, peer.RAFT_KIND_APPEND_RESPONSE
 PRE_VOTE, PRE_VOTE_RESPONSE = peer.RAFT_KIND_PRE_VOTE, peer.RAFT_KIND_PRE_VOTE_RESPONSE

@@ -19,9 +19,10 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
-from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
-from ...ring.topology import SYSTEM_GROUP
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
+from ringhold.ring.topology import SYSTEM_GROUP
+
 from .clock_readings import ClockReading, decode_readings, encode_readings
 from .configuration import Configuration
 from .configuration_log import ConfigurationLog

@@ -8,7 +8,8 @@ from typing import Generic, Protocol, TypeVar
 
 import msgspec
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import HardState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
+
 from .configuration import Configuration, VoterChange, promote_first
 from .log import Entry, Log
 from .messages import Outbound

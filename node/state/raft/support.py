@@ -24,7 +24,8 @@ from enum import Enum
 from math import ceil, inf
 from typing import NamedTuple
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+
 from .catch_up import CatchUpWindow
 from .configuration import Configuration
 
@@ -68,7 +69,7 @@ OVERDUE_S_MAX = 5.0
 
 
 class LinkState(Enum):
-    """What passes between this node and a peer, in both directions (node/peers/links.py)."""
+    """What passes between this node and a peer, in both directions (node/cluster/peers/links.py)."""
 
     STEADY = "steady"
     HELD_DOWN = "held down"

@@ -10,8 +10,9 @@ from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, LogEntry
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Configuration, LogEntry
+
 from .clock_readings import decode_readings
 from .log import Entry, decode_entry
 from .messages import APPEND, APPEND_RESPONSE, GONE, KINDS, PRE_VOTE_RESPONSE, SNAPSHOT_OFFER, VOTE_RESPONSE

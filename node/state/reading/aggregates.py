@@ -9,13 +9,14 @@ from itertools import compress
 from operator import itemgetter
 from typing import NamedTuple
 
-from ...api._internal.aggregates.accumulation import Accumulation
-from ...api._internal.filters.patterns import PatternTooCostly, too_costly
-from ...api._internal.keys import prefix_end
-from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
-from ...api.errors import Reason, error_for, format_key
-from ...api.limits import KIB, MIB
-from ...ring.hashing import hashed_part
+from ringhold.api.errors import Reason, error_for, format_key
+from ringhold.api.limits import KIB, MIB
+from ringhold.core.language.aggregates.accumulation import Accumulation
+from ringhold.core.language.filters.patterns import PatternTooCostly, too_costly
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, per_slice
+from ringhold.ring.hashing import hashed_part
+
 from ..statemachine.cost import Cost
 from ..statemachine.encoding import values_in_rows
 from ..statemachine.query_spec import QuerySpec

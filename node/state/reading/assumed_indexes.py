@@ -1,6 +1,7 @@
 """Checks that a group has the indexes of a query as the gateway has assumed them, and that they are complete (P5)."""
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
+
 from ..statemachine.catalog import CatalogCopy, Outline, load_copy, outline_of
 from ..statemachine.query_spec import Edges, QuerySpec
 from ..storage.checksums import Damaged

@@ -18,10 +18,11 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
-from ...api._internal.keys import common_prefixes
-from ...api._internal.slicing import Sliced, per_slice
-from ...api._internal.wire.merge import MATCH_OVERHEAD_BYTES
-from ...api.limits import KIB, MIB
+from ringhold.api.limits import KIB, MIB
+from ringhold.core.language.keys import common_prefixes
+from ringhold.core.language.slicing import Sliced, per_slice
+from ringhold.core.wire.merge import MATCH_OVERHEAD_BYTES
+
 from ..statemachine.contract import load_state
 from ..statemachine.encoding import ROW_HEAD_BYTES, stored_entries
 from ..statemachine.query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries

@@ -11,10 +11,11 @@ from functools import partial
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
-from ...api._internal.filters.patterns import PatternTooCostly, too_costly
-from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
-from ...api._internal.wire.hash_tags import has_hash_tag
-from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ringhold.core.language.filters.patterns import PatternTooCostly, too_costly
+from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, per_slice
+from ringhold.core.wire.hash_tags import has_hash_tag
+from ringhold.core.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+
 from ..statemachine.cost import Cost
 from ..statemachine.encoding import value_in_row, values_in_rows
 from ..statemachine.query_spec import QuerySpec

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from ...api._internal.slicing import Sliced, per_slice
+from ringhold.core.language.slicing import Sliced, per_slice
+
 from ..statemachine.query_spec import QuerySpec
 from ..storage.engine import EngineView
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, bounds_after, escape, leading_fields, prefix

@@ -14,8 +14,9 @@ from typing import NamedTuple, Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api._internal.slicing import Sliced, per_slice
+from ringhold.core.language.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ringhold.core.language.slicing import Sliced, per_slice
+
 from ..statemachine.query_spec import QuerySpec, Source
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import PREFIX_BYTES, Bounds, index_prefix, split_component, split_pair

@@ -6,7 +6,7 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Raw
 
-from ...api._internal.documents.json_texts import (
+from ringhold.core.language.documents.json_texts import (
     BrokenJson,
     begins_like_object,
     is_too_deep,
@@ -14,9 +14,10 @@ from ...api._internal.documents.json_texts import (
     members_of,
     unmasked,
 )
-from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
-from ...api._internal.slicing import Sliced
-from ...api._internal.values.paths import Path, names_of
+from ringhold.core.language.documents.merge_patch import MEMBER_WORK_BYTES
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.paths import Path, names_of
+
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
 PATHS_MAX = 32

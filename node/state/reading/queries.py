@@ -25,9 +25,10 @@ from typing import TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
-from ...api._internal.wire.hash_tags import has_hash_tag
-from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ringhold.core.language.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
+from ringhold.core.wire.hash_tags import has_hash_tag
+from ringhold.core.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..statemachine.expiry import ReadTime
 from ..statemachine.query_spec import Edges, QuerySpec

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from itertools import compress
 from typing import Any
 
-from ...api._internal.documents.json_texts import are_readable
-from ...api._internal.filters.conditions import And, Condition, paths_of
-from ...api._internal.filters.evaluation import LONG_INTEGER_BITS, ScalarTest, compiled_for_type
-from ...api._internal.filters.parsing import Filter
-from ...api._internal.slicing import Sliced, per_slice
-from ...api._internal.values.paths import MISSING
-from ...api.limits import KIB
+from ringhold.api.limits import KIB
+from ringhold.core.language.documents.json_texts import are_readable
+from ringhold.core.language.filters.conditions import And, Condition, paths_of
+from ringhold.core.language.filters.evaluation import LONG_INTEGER_BITS, ScalarTest, compiled_for_type
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.slicing import Sliced, per_slice
+from ringhold.core.language.values.paths import MISSING
 
 FILTER_BYTES_MAX = KIB
 VALUE_BYTES_MAX = 4 * KIB

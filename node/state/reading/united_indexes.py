@@ -16,8 +16,9 @@ from collections.abc import Iterable, Sequence
 from operator import itemgetter
 from typing import NamedTuple
 
-from ...api._internal.indexes.index_values import COMPOUND
-from ...api._internal.keys import prefix_end
+from ringhold.core.language.indexes.index_values import COMPOUND
+from ringhold.core.language.keys import prefix_end
+
 from ..statemachine.query_spec import IndexBranch, Source
 from ..storage.engine import EngineView, KeyRange, Row
 from ..storage.keyspace import (

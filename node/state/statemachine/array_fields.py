@@ -12,9 +12,10 @@ import re
 from bisect import bisect_left
 from collections.abc import Iterable, MutableSequence, Sequence
 
-from ...api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
-from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, IndexDefinition
+
 from ..storage.keyspace import END, escaped_fields
 from .catalog import Outline
 from .encoding import stored_entries, value_of

@@ -2,9 +2,10 @@
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.slots import is_slot_name
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
+from ringhold.core.wire.slots import is_slot_name
+
 from .contract import UnknownCommand
 from .steps import is_valid_committed
 

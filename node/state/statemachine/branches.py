@@ -8,9 +8,10 @@ from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import TypeAlias
 
-from ...api._internal.indexes.field_values import FIRST_ENTRIES_MAX
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, GroupState, TransactionStep
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Branch, GroupState, TransactionStep
+from ringhold.core.language.indexes.field_values import FIRST_ENTRIES_MAX
+
 from ..storage.engine import WriteBatch
 from .encoding import (
     FOUND,

@@ -6,7 +6,8 @@ Replicas choose the path by where they have paused, so it must store exactly wha
 
 from collections.abc import Sequence
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+
 from ..storage.checksums import add_checksum
 from ..storage.keyspace import Kind, prefix
 from .branches import NO_EFFECT

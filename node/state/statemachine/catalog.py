@@ -18,10 +18,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
-from ...api._internal.indexes.index_derivation import Deriver
-from ...api._internal.indexes.prefix_table import PrefixTable
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     CatalogEntry,
     FreeClaims,
@@ -30,6 +27,10 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     IndexCommand,
     LocalIndex,
 )
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.prefix_table import PrefixTable
+
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import END, catalog_key, escape

@@ -6,7 +6,8 @@ and once it exists, only a transaction changes it. unique_entries.py explains ho
 
 from xxhash import xxh3_64_intdigest
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import Claim, FreeClaims, GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, FreeClaims, GroupState
+
 from ..storage.checksums import Damaged, add_checksum, decode_message
 from ..storage.keyspace import Kind, prefix
 from .cost import ROW_WORK

@@ -7,7 +7,8 @@ store the same bytes, however the entries were batched.
 from collections.abc import Iterable
 from typing import Protocol
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import Configuration, GroupState, LogEntry, Member
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Configuration, GroupState, LogEntry, Member
+
 from ..storage.checksums import add_checksum, decode_message
 from ..storage.engine import Reader
 from ..storage.keyspace import state_key

@@ -9,8 +9,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ...api._internal.slicing import WORK_PER_SLICE, Result, Sliced
-from ...api.limits import KIB
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import WORK_PER_SLICE, Result, Sliced
+
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
 from .encoding import NO_INDEXES, SIZE_BYTES

@@ -11,9 +11,8 @@ They take long to make and derive nothing, so they name the attempt of their bui
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
-from ...api._internal.indexes.index_derivation import Deriver
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     CatalogEntry,
     ClaimStep,
@@ -23,6 +22,8 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     LocalIndex,
     StepRecord,
 )
+from ringhold.core.language.indexes.index_derivation import Deriver
+
 from ..storage import keyspace
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader

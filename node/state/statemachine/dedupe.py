@@ -20,8 +20,9 @@ from collections.abc import Iterator
 from struct import Struct, error
 from typing import NamedTuple
 
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, dedupe_key, kind_range, prefix

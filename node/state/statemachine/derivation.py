@@ -6,9 +6,10 @@ is, so its fingerprint is the same under every catalog.
 
 from collections.abc import Container, Sequence
 
-from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ...api._internal.slicing import Sliced
-from ...api.limits import KIB
+from ringhold.api.limits import KIB
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.slicing import Sliced
+
 from .cost import ENTRY_WORK, decoding_work
 from .encoding import NO_INDEXES, decode_indexes, encode_derived, value_of
 from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_content

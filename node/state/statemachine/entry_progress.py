@@ -9,7 +9,8 @@ from typing import Literal
 
 import msgspec
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry, UnfinishedEntry
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry, UnfinishedEntry
+
 from ..storage.checksums import Damaged
 
 

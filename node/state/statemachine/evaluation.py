@@ -8,7 +8,8 @@ import re
 
 import msgspec
 
-from ...api._internal.documents.relations import number_relates
+from ringhold.core.language.documents.relations import number_relates
+
 from .encoding import (
     CONDITION_NOT_MET,
     NO_INDEXES,

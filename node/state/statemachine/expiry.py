@@ -8,7 +8,8 @@ names its key removes it. A record that a transaction has locked expires when it
 from collections.abc import Container
 from typing import NamedTuple
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+
 from ..storage.checksums import Damaged, add_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import expiry_key, row_key, split_expiry_key

@@ -21,10 +21,11 @@ from enum import IntEnum
 from struct import Struct, error
 from typing import NamedTuple
 
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ...ring.feature_levels import HISTORY_SETTINGS_LEVEL
-from ...ring.topology import HistoryRules, Topology
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.ring.feature_levels import HISTORY_SETTINGS_LEVEL
+from ringhold.ring.topology import HistoryRules, Topology
+
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key

@@ -8,10 +8,11 @@ gaps, but never too few. The result is replicated state, and must not change wit
 import re
 from collections.abc import Sequence
 
-from ...api._internal.documents.json_texts import begins_like_object
-from ...api._internal.indexes.conversions import Conversion
-from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api.limits import KIB
+from ringhold.api.limits import KIB
+from ringhold.core.language.documents.json_texts import begins_like_object
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+
 from ..storage.keyspace import END, escape
 from .encoding import split_valid_indexes, value_of
 

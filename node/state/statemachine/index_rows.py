@@ -14,9 +14,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
-from ...api._internal.indexes.field_values import FIRST_ENTRIES_MAX
-from ...api._internal.indexes.index_derivation import RECORD_ENTRIES_MAX
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.core.language.indexes.field_values import FIRST_ENTRIES_MAX
+from ringhold.core.language.indexes.index_derivation import RECORD_ENTRIES_MAX
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, kind_range, prefix, row_key

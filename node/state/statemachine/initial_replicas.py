@@ -4,7 +4,8 @@ All founding nodes use the same epoch 1, so the replicas of a group start with t
 their replicas from the leaders of the groups. See docs/internals/cluster.md.
 """
 
-from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition
+from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition
+
 from ..storage.engine import WriteBatch
 from ..storage.replica_records import put_initial_replica
 from .contract import initial_state

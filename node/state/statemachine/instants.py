@@ -9,10 +9,11 @@ See docs/internals/backup.md.
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ...api._internal.keys import prefix_end
-from ...api._internal.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, KeptInstant
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, KeptInstant
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.wire.export_snapshots import EXPORT_ID_PREFIX, EXPORT_SNAPSHOTS_MAX
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import preserved_key, row_key

@@ -7,8 +7,9 @@ ended once `first` exceeds `current`. A *marker* is the log command that begins 
 journal also lists (*witnesses*) the latest snapshots, to show that a backup belongs to its history.
 """
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, Journal
-from ...api.proto.ringhold.v1.backups_pb2 import PartitionAtInstant
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, Journal
+from ringhold.api.proto.ringhold.v1.backups_pb2 import PartitionAtInstant
+
 from ..storage.checksums import verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import preserved_key

@@ -5,8 +5,9 @@ diverge. Whatever changes what a replica stores or answers is therefore a new ki
 level in its row of `OPCODES`. See docs/operate/upgrade.md.
 """
 
-from ...api.errors import Reason, RingholdError, error_for
-from ...ring.topology import FEATURE_LEVEL
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.ring.topology import FEATURE_LEVEL
+
 from .operations import CONDITIONAL, OPCODES, parse_operations
 
 

@@ -4,7 +4,8 @@ Replicas check the mode when they apply a command, so no write that was under wa
 mode's `step` numbers its changes. A command that begins with STANDBY_STEP is applied only by a standby at that step.
 """
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
+
 from .history import KEEPING_HISTORY
 from .operations import CONDITIONAL, INDEX_RECORD, READING_KINDS, STANDBY_STEP, ParsedCommand, is_transaction
 

@@ -25,9 +25,10 @@ from typing import NamedTuple, TypeAlias
 import msgspec
 from xxhash import xxh3_64_digest
 
-from ...api._internal.wire.commands import NO_ANCHOR
-from ...api.limits import TTL_MS_MAX
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, TransactionStep
+from ringhold.api.limits import TTL_MS_MAX
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, TransactionStep
+from ringhold.core.wire.commands import NO_ANCHOR
+
 from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, parse_index_command
 from .contract import UnknownCommand

@@ -7,8 +7,9 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import Decision, GroupState, PreparedPart
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Decision, GroupState, PreparedPart
+
 from ..storage.checksums import Damaged, add_checksum, decode_message
 from ..storage.engine import Reader, Row
 from ..storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix

@@ -5,15 +5,16 @@ DELETE_FILTERED only test it. The *result* is what the replicas use instead of p
 either a *content* (index entries and a value) or the reason for a refusal. patches.py describes the encodings.
 """
 
-from ...api._internal.documents.edits import work_to_check
-from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
-from ...api._internal.documents.relations import field_relates
-from ...api._internal.filters.parsing import Filter, parse_filter
-from ...api._internal.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
-from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ...api._internal.slicing import Sliced
-from ...api.errors import InvalidRequest
-from ...api.limits import MIB
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.limits import MIB
+from ringhold.core.language.documents.edits import work_to_check
+from ringhold.core.language.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
+from ringhold.core.language.documents.relations import field_relates
+from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.slicing import Sliced
+
 from .cost import ENTRY_WORK, Cost
 from .encoding import (
     CONDITION_NOT_MET,

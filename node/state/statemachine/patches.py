@@ -32,12 +32,13 @@ from typing import Annotated
 import msgspec
 from xxhash import xxh3_128_digest
 
-from ...api._internal.documents.edits import EDITS_MAX, Edit, check_edits
-from ...api._internal.documents.merge_patch import check_patch
-from ...api._internal.documents.relations import check_relation
-from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ...api.errors import InvalidRequest, Reason
-from ...api.limits import KIB, Limits
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import KIB, Limits
+from ringhold.core.language.documents.edits import EDITS_MAX, Edit, check_edits
+from ringhold.core.language.documents.merge_patch import check_patch
+from ringhold.core.language.documents.relations import check_relation
+from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+
 from ..storage.checksums import Damaged
 from .encoding import (
     CONDITION_NOT_MET,

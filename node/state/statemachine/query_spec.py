@@ -12,10 +12,11 @@ from typing import NamedTuple, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ...api._internal.aggregates.aggregations import Aggregation
-from ...api._internal.filters.parsing import Filter
-from ...api._internal.indexes.index_fields import IndexField
-from ...api._internal.slicing import Sliced
+from ringhold.core.language.aggregates.aggregations import Aggregation
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.slicing import Sliced
+
 from ..storage.engine import KeyRange
 from ..storage.keyspace import (
     AFTER_END,

@@ -9,9 +9,10 @@ applied. For a patch, the refusal is its computed result. A transaction fails on
 
 from collections.abc import Callable, Iterable, Sequence
 
-from ...api._internal.slicing import Sliced
-from ...api.errors import Reason, RingholdError, bytes_in, error_for, format_key
-from ...ring.topology import Quota
+from ringhold.api.errors import Reason, RingholdError, bytes_in, error_for, format_key
+from ringhold.core.language.slicing import Sliced
+from ringhold.ring.topology import Quota
+
 from .cost import ROW_WORK, parsing_work
 from .encoding import ROW_HEAD_BYTES
 from .evaluation import Refused, to_plain_operation

@@ -14,12 +14,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 
-from ...api._internal.wire.read_tokens import decode_read_token, is_in_scope
-from ...api.errors import InvalidRequest
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
-from ...ring.hashing import partition_of
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ringhold.core.wire.read_tokens import decode_read_token, is_in_scope
+from ringhold.ring.hashing import partition_of
+
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import END, Bounds, escape, keys_with_prefix, row_key

@@ -32,8 +32,15 @@ from operator import itemgetter
 
 import msgspec
 
-from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, IndexCommand, LogEntry
+from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
+    BackupCommand,
+    GroupMode,
+    GroupState,
+    IndexCommand,
+    LogEntry,
+)
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges

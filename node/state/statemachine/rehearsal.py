@@ -18,12 +18,13 @@ that yield amounts of work, so that their caller can pause. See docs/internals/q
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from ...api._internal.documents.merge_patch import TooMuchWork
-from ...api._internal.indexes.index_derivation import Deriver
-from ...api._internal.indexes.prefix_table import PrefixTable
-from ...api._internal.slicing import Sliced
-from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import Grant, TransactionStep
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Grant, TransactionStep
+from ringhold.core.language.documents.merge_patch import TooMuchWork
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.prefix_table import PrefixTable
+from ringhold.core.language.slicing import Sliced
+
 from ..storage.checksums import Damaged
 from .cost import PATCH_WORK, ROW_WORK, parsing_work
 from .encoding import NO_INDEXES, PATCHES_TOO_LARGE, ROW, ROW_HEAD_BYTES, encode_refusal, split_indexes

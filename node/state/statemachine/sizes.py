@@ -1,4 +1,4 @@
-"""The size of a record, as `ringhold du` and quotas count it. See node/usage/."""
+"""The size of a record, as `ringhold du` and quotas count it. See node/requests/usage/."""
 
 from struct import Struct
 

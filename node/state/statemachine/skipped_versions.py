@@ -5,7 +5,8 @@ restored records may take them: `skipped_after` < version <= `skipped_until`. An
 See docs/internals/backup.md.
 """
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState
+
 from .history import History
 from .staged import StagedBatch
 

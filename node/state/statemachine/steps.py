@@ -8,9 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
-from ...api._internal.wire.transactions import TRANSACTION_OPERATIONS_MAX
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
     FATE_THEN,
@@ -21,6 +19,9 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Report,
     TransactionStep,
 )
+from ringhold.core.wire.commands import NEW_UNIQUE_VALUES_MAX
+from ringhold.core.wire.transactions import TRANSACTION_OPERATIONS_MAX
+
 from ..storage.keyspace import END
 from .contract import UnknownCommand
 from .encoding import is_refusal

@@ -11,7 +11,8 @@ During a rebuild two indexes have one name, so each index that a rebuild has mad
 import re
 from collections.abc import Sequence
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
+
 from ..storage.keyspace import END, escape, split_component
 
 SEPARATOR = "\x1f#"

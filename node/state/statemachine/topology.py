@@ -12,9 +12,16 @@ from enum import StrEnum
 import msgspec
 from msgspec import UNSET
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupCatalog, GroupState, IndexCommand, LogEntry
-from ...ring.changes import TopologyChange
-from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
+    BackupCommand,
+    GroupCatalog,
+    GroupState,
+    IndexCommand,
+    LogEntry,
+)
+from ringhold.ring.changes import TopologyChange
+from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
+
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import catalog_key, row_key

@@ -8,7 +8,7 @@ A finish then applies or drops the part. If none comes, an inquiry asks the home
 from collections.abc import Iterable, Sequence
 from math import inf
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
     FATE_THEN,
@@ -20,6 +20,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Report,
     TransactionStep,
 )
+
 from ..storage.engine import WriteBatch
 from .branches import NO_EFFECT, Branches
 from .claims import StoredClaims

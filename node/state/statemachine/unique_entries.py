@@ -5,7 +5,8 @@ each entry has a *claim*: the list of keys that may hold it, stored in the parti
 A Set that gives its record a new entry, or *gains* it, arrives twice:
 
 1. At first it has no permission. `check_operations` answers NEEDS_CLAIMS with the entry, and nothing is changed.
-2. The gateway locks the claim, and asks whether the keys in it still have the entry (node/transactions/claims.py).
+2. The gateway locks the claim, and asks whether the keys in it still have the entry
+(node/requests/transactions/claims.py).
    It sends the Set again with its findings, a *grant*, which usually says one of these things:
 
        grant.keys       grant.holder   meaning
@@ -26,7 +27,8 @@ from typing import TypeAlias
 import msgspec
 from xxhash import xxh3_64_intdigest
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Grant, Report, UniqueEntry
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Branch, Grant, Report, UniqueEntry
+
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, prefix
 from .cost import ROW_WORK
 from .declared_indexes import DeclaredIndexes

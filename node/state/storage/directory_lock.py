@@ -4,8 +4,9 @@ import errno
 import os
 from pathlib import Path
 
-from ...api._internal.host import system
-from ...api._internal.host.durability import make_directory, open_for_locking
+from ringhold.core.host import system
+from ringhold.core.host.durability import make_directory, open_for_locking
+
 from .permissions import denial_text
 
 

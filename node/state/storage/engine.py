@@ -1,7 +1,7 @@
 """The interface of storage engines: an ordered map of bytes with atomic batches and an explicit sync.
 
 A node has one engine, which all groups share. One conformance suite tests every implementation
-(tests/unit/storage/test_engine_conformance.py). docs/internals/formats.md describes what is stored.
+(tests/unit/node/state/storage/test_engine_conformance.py). docs/internals/formats.md describes what is stored.
 """
 
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
@@ -10,7 +10,7 @@ from math import inf
 from pathlib import Path
 from typing import NamedTuple, Protocol, TypeAlias
 
-from ..runtime.fatal import FatalError
+from ...base.runtime.fatal import FatalError
 from .tables import Tables
 
 Row: TypeAlias = tuple[bytes, bytes]

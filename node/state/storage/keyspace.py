@@ -9,7 +9,7 @@ The last component is raw. The others are escaped (0x00 becomes 0x00 0xFF) and t
 before every possible continuation. Numbers have 8 bytes, big-endian.
 
     kind       components                            value
-    NODE       name, without a group                 see node/own_records/
+    NODE       name, without a group                 see node/state/own_records/
     STATE                                            GroupState; the messages are those of records.proto
     VOTE                                             HardState
                "log"                                 LogSummary
@@ -43,8 +43,8 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple
 
-from ...api._internal.indexes.index_values import COMPOUND
-from ...api._internal.keys import prefix_end
+from ringhold.core.language.indexes.index_values import COMPOUND
+from ringhold.core.language.keys import prefix_end
 
 
 class Kind(IntEnum):
@@ -84,7 +84,7 @@ GROUP_SETS_CACHED_MAX = 64
 """Most queries of a node are for the same groups: those that it leads."""
 
 _ESCAPED_FIELD = re.compile(rb"\x00\xff\x00\xff|(?:[^\x00]++|\x00\xff\xff)*+\x00\xff\x01")
-"""A field of a compound value (api/_internal/indexes/index_values.py) within a pair: null, or any other."""
+"""A field of a compound value (core/language/indexes/index_values.py) within a pair: null, or any other."""
 
 ESCAPED_FIELD_END = b"\x00\xff\x01"
 ESCAPED_NULL = b"\x00\xff\x00\xff"

@@ -11,7 +11,8 @@ from contextlib import AbstractContextManager, closing, contextmanager
 from pathlib import Path
 from typing import Any, Protocol
 
-from ...api.limits import MIB
+from ringhold.api.limits import MIB
+
 from .checksums import Damaged
 from .engine import Row
 from .opening import rocksdb_missing

@@ -6,9 +6,10 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-from ...api._internal.host.installation import install_advice
-from ...api._internal.host.system import FULL_SYNC
-from ..memory_budget import MemoryBudget, cgroup_quotas
+from ringhold.core.host.installation import install_advice
+from ringhold.core.host.system import FULL_SYNC
+
+from ...base.memory_budget import MemoryBudget, cgroup_quotas
 from .engine import Engine, EngineDamaged, EngineFailed
 from .permissions import denial_text, inaccessible_file
 

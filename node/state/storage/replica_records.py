@@ -1,6 +1,6 @@
 """One record for each replica of a node. That of a destroyed replica stays, so that its id is never used again."""
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import (
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     REPLICA_STATUS_DAMAGED,
     REPLICA_STATUS_GONE,
     REPLICA_STATUS_HEALTHY,
@@ -9,6 +9,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     HardState,
     ReplicaRecord,
 )
+
 from .checksums import Damaged, add_checksum, decode_message
 from .engine import Reader, WriteBatch
 from .keyspace import Kind, group_of, replica_key, state_key, vote_key

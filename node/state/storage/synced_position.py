@@ -18,8 +18,9 @@ from pathlib import Path
 from struct import Struct
 from typing import NamedTuple, Protocol
 
-from ...api._internal.host.durability import write_durably
-from ...api._internal.host.system import sync_content
+from ringhold.core.host.durability import write_durably
+from ringhold.core.host.system import sync_content
+
 from .checksums import Damaged, add_checksum, verify_checksum
 from .engine import EngineFailed
 

@@ -8,8 +8,8 @@ from model.cluster import client_of
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest, Set
-from ringhold.api._internal.documents.edits import NAMED_ZONES_MAX
 from ringhold.api.client._core.routing import Routing
+from ringhold.core.language.documents.edits import NAMED_ZONES_MAX
 
 
 @pytest.fixture

@@ -16,11 +16,11 @@ from pydantic import create_model
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, Client, CompareField, InvalidRequest, ModelMismatch, Set
-from ringhold.api._internal.documents.json_values import missing_values_in
-from ringhold.api._internal.wire.connection_failures import HttpPorts, in_plain_words
-from ringhold.api._internal.wording import IS_COMMAND_LINE
 from ringhold.api.client._core.value_codecs import CODECS
 from ringhold.api.errors import Reason, error_for
+from ringhold.core.language.documents.json_values import missing_values_in
+from ringhold.core.text.connection_failures import HttpPorts, in_plain_words
+from ringhold.core.text.wording import IS_COMMAND_LINE
 
 NAN = float("nan")
 JANUARY, JULY = datetime(2026, 1, 1), datetime(2026, 7, 1)  # noqa: DTZ001

@@ -12,7 +12,7 @@ from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncCollection, Index, InvalidRequest, ModelMismatch, Set
-from ringhold.api.client._async.collection_queries import AsyncModelSource
+from ringhold.api.client._collections._async.collection_queries import AsyncModelSource
 
 pytestmark = pytest.mark.long
 

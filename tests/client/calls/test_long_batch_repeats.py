@@ -11,7 +11,7 @@ from simulation.world.loop import holds_within
 from support.virtual_time import virtual_time
 
 from ringhold import Get, Patch, RingholdError
-from ringhold.node.gateway import batches
+from ringhold.node.requests.gateway import batches
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ from support.virtual_time import virtual_time
 
 from ringhold import BatchFailed, Delete, Get, Increment, InvalidRequest, RingholdError, Set
 from ringhold.api.client._core.long_batch import LongBatch
-from ringhold.node.raft.support import Support
+from ringhold.node.state.raft.support import Support
 
 pytestmark = pytest.mark.long
 

@@ -14,8 +14,8 @@ from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest, Patch
-from ringhold.api._internal.documents.json_values import encode_json
-from ringhold.api._internal.documents.untyped_json import encode_untyped
+from ringhold.core.language.documents.json_values import encode_json
+from ringhold.core.language.documents.untyped_json import encode_untyped
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 NAIVE, IN_LONDON = NOON.replace(tzinfo=None), NOON.astimezone(ZoneInfo("Europe/London"))

@@ -9,7 +9,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AsyncClient, ChangeHistory, Compacted, InvalidRequest, SetHistory
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.statemachine import history
+from ringhold.node.state.statemachine import history
 
 pytestmark = pytest.mark.long
 

@@ -27,12 +27,12 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import AsyncClient, Conflict, InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
-from ringhold.node.purge import coordinator
-from ringhold.node.purge.node_tasks import NodeTasks
-from ringhold.node.purge.position import STAGES, Position
-from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.node.storage.keyspace import Bounds
+from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.control.purge import coordinator
+from ringhold.node.control.purge.node_tasks import NodeTasks
+from ringhold.node.control.purge.position import STAGES, Position
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.state.storage.keyspace import Bounds
 from ringhold.ring.feature_levels import PURGE_LEVEL
 from ringhold.ring.topology import group_of_partition
 

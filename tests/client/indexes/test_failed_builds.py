@@ -7,7 +7,7 @@ from simulation.world.loop import holds_within
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict
-from ringhold.node.indexes import coordinator
+from ringhold.node.control.indexes import coordinator
 
 pytestmark = pytest.mark.long
 

@@ -20,10 +20,10 @@ from support.planner_cases import Cases
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncClient, ClientConfig, Index, InvalidRequest, ModelMismatch, RingholdError, Set
-from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api.client._core.declared_indexes import outdated_text
-from ringhold.node.admin.health_advice import HEALTH_ADVICE
-from ringhold.node.query.execution import sort_warnings
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.node.control.admin.health_advice import HEALTH_ADVICE
+from ringhold.node.requests.query.execution import sort_warnings
 
 pytestmark = pytest.mark.long
 

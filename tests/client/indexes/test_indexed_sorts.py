@@ -14,8 +14,8 @@ from support.earlier_indexes import gaps_are_not_tracked
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, Set
-from ringhold.node.query.execution import sort_warnings
-from ringhold.node.query.leader import indexed_sorts
+from ringhold.node.requests.query.execution import sort_warnings
+from ringhold.node.requests.query.leader import indexed_sorts
 
 pytestmark = pytest.mark.long
 

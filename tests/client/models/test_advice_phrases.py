@@ -8,8 +8,8 @@ from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest
-from ringhold.api.client._models.model_selections import MissingIndexMessage
-from ringhold.node.query.execution.sort_warnings import SCANS_FOR_GAPS
+from ringhold.api.client._collections.queries.selections import MissingIndexMessage
+from ringhold.node.requests.query.execution.sort_warnings import SCANS_FOR_GAPS
 
 pytestmark = pytest.mark.long
 

@@ -21,7 +21,7 @@ from support.virtual_time import virtual_time
 from typing_extensions import TypedDict
 
 from ringhold import Codec, ModelMismatch
-from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._collections.schema.loading import load_model
 
 LONG = "0.123456789012345678"
 EXACT, ROUNDED = Decimal(LONG), float(LONG)

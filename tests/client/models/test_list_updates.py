@@ -17,9 +17,9 @@ from pydantic import AfterValidator, BaseModel, BeforeValidator, Field, OnErrorO
 from support.virtual_time import virtual_time
 
 from ringhold import Codec
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.unknown_fields import remembered
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.unknown_fields import remembered
+from ringhold.api.client._collections.writes.writer import ModelWriter
 
 
 def pydantic_model(name, fields, **generated):

@@ -13,7 +13,7 @@ from pydantic import BaseModel
 from support.virtual_time import virtual_time
 
 from ringhold import ModelMismatch
-from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._collections.schema.loading import load_model
 
 if TYPE_CHECKING:
     from logging import Logger

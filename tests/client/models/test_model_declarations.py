@@ -13,8 +13,8 @@ from support.virtual_time import virtual_time
 from typing_extensions import TypeAliasType
 
 from ringhold import ChangeRefused, Index, ModelMismatch
-from ringhold.api.client._models.model_declarations import indexes_of_model
-from ringhold.api.client._models.models import model_fields
+from ringhold.api.client._collections.indexes.declarations import indexes_of_model
+from ringhold.api.client._collections.schema.models import model_fields
 
 T = TypeVar("T")
 Maybe = TypeAliasType("Maybe", T | None, type_params=(T,))

@@ -17,11 +17,11 @@ from pydantic import AliasChoices, AnyUrl, BaseModel, ConfigDict, Field, field_s
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api.client._models.model_conditions import ObjectTests
-from ringhold.api.client._models.model_filters import stored_filter
-from ringhold.api.client._models.model_selections import PlannedSelection
-from ringhold.api.client._models.model_shards import keys_of
+from ringhold.api.client._collections.queries.conditions import ObjectTests
+from ringhold.api.client._collections.queries.filters import stored_filter
+from ringhold.api.client._collections.queries.selections import PlannedSelection
+from ringhold.api.client._collections.schema.shards import keys_of
+from ringhold.core.language.filters.parsing import parse_filter
 
 NAIVE = datetime.fromisoformat("2026-01-01T00:00")
 

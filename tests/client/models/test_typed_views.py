@@ -10,7 +10,7 @@ from pydantic import create_model
 from support.virtual_time import virtual_time
 
 from ringhold import Codec, ModelMismatch
-from ringhold.api.client._models.typed_fields import converted_filter, converted_order
+from ringhold.api.client._collections.queries.typed_fields import converted_filter, converted_order
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 PRICES = [Decimal("9.50"), Decimal("19.90"), Decimal(100)]

@@ -22,10 +22,10 @@ from support.virtual_time import virtual_time
 from typing_extensions import TypedDict
 
 from ringhold import Codec, ConditionNotMet, MigrationFailed, ModelMismatch, PartlyPatched, Patch, Set
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.unknown_fields import LoadedRecord, remembered, trial_loads
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.unknown_fields import LoadedRecord, remembered, trial_loads
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ from model.cluster import client_of, replaced
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Set
-from ringhold.node.query.leader.kept_views import KEPT_S_MAX, KeptViews
-from ringhold.node.reading.continued_counts import CountByKey
+from ringhold.node.requests.query.leader.kept_views import KEPT_S_MAX, KeptViews
+from ringhold.node.state.reading.continued_counts import CountByKey
 
 pytestmark = pytest.mark.long
 

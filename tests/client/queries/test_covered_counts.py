@@ -9,8 +9,8 @@ from pydantic import BaseModel, Field
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index
-from ringhold.node.query.leader import local_query
-from ringhold.node.reading.filtered_queries import RecordTester
+from ringhold.node.requests.query.leader import local_query
+from ringhold.node.state.reading.filtered_queries import RecordTester
 
 pytestmark = pytest.mark.long
 

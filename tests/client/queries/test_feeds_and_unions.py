@@ -15,7 +15,7 @@ from support.memory_engine import MemoryView
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest
-from ringhold.node.reading import sparse_ranges
+from ringhold.node.state.reading import sparse_ranges
 
 pytestmark = pytest.mark.long
 

@@ -12,11 +12,11 @@ from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index, RingholdError, Set
-from ringhold.api._internal.wire import coalescing
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.execution.scatter_gather import ScatterGather
+from ringhold.core.wire import coalescing
+from ringhold.node.requests.query.execution.scatter_gather import ScatterGather
 
 pytestmark = pytest.mark.long
 

@@ -7,7 +7,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import ClientConfig, Incomplete, InvalidRequest, Set, Unavailable
 from ringhold.api.client._core import pages
 from ringhold.api.client._core.pages import DefaultPageSize, Pages, page_budget_s
-from ringhold.node.query.leader.local_query import LocalQueries
+from ringhold.node.requests.query.leader.local_query import LocalQueries
 
 pytestmark = pytest.mark.long
 

@@ -16,8 +16,8 @@ from support.planner_cases import Cases, entries_of
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, Conflict, Index, InvalidRequest, Set
-from ringhold.api._internal.indexes.index_derivation import Deriver
-from ringhold.api._internal.indexes.index_values import UntypedText
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.index_values import UntypedText
 
 # Drawn calls make this mistake on purpose.
 pytestmark = [

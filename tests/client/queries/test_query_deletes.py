@@ -11,7 +11,7 @@ from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest, KeyNotFound, Set
-from ringhold.node.query.execution.key_walk import KeyWalk
+from ringhold.node.requests.query.execution.key_walk import KeyWalk
 
 pytestmark = pytest.mark.long
 

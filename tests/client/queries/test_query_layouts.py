@@ -16,19 +16,19 @@ from model.cluster import client_of, replaced
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest, Set
-from ringhold.api._internal.indexes.index_values import encode_index_value
-from ringhold.api._internal.indexes.selections import require_select
-from ringhold.api._internal.wire.coalesced_pages import coalesced_request
-from ringhold.api._internal.wire.filtered import set_filter
-from ringhold.api._internal.wire.merge import VALUE_END, matches_in
-from ringhold.api._internal.wire.stored_rows import STORED_FORMAT
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._core import page_calls
 from ringhold.api.client._core.pages import DEFAULT_PAGE_SIZE
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, GetByIndexRequest, ScanRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria, QueryRequest
-from ringhold.node.query.execution.pipeline import RouteCounts
-from ringhold.node.statemachine.encoding import decode_row
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.core.language.indexes.selections import require_select
+from ringhold.core.wire.coalesced_pages import coalesced_request
+from ringhold.core.wire.filtered import set_filter
+from ringhold.core.wire.merge import VALUE_END, matches_in
+from ringhold.core.wire.stored_rows import STORED_FORMAT
+from ringhold.node.requests.query.execution.pipeline import RouteCounts
+from ringhold.node.state.statemachine.encoding import decode_row
 
 RECORDS = 9
 LARGE_NUMBER = 1e23

@@ -8,7 +8,7 @@ from model.cluster import client_of, replaced
 from support.virtual_time import virtual_time
 
 from ringhold import Set
-from ringhold.node.query.execution.pipeline import RouteCounts
+from ringhold.node.requests.query.execution.pipeline import RouteCounts
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._core import page_calls
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
-from ringhold.node.reading import aggregates
+from ringhold.node.state.reading import aggregates
 
 pytestmark = pytest.mark.long
 

@@ -11,7 +11,7 @@ from model.cluster import client_of
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Index, InvalidRequest, RingholdError, Set
-from ringhold.node.query.leader.local_query import LocalQueries
+from ringhold.node.requests.query.leader.local_query import LocalQueries
 
 pytestmark = pytest.mark.long
 

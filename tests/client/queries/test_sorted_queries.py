@@ -17,10 +17,10 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold import Conflict, Index, InvalidRequest, ModelMismatch
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
-from ringhold.node.query.execution import query_pages
-from ringhold.node.query.leader import sorting
-from ringhold.node.query.planning.planner import Planner
-from ringhold.node.query.planning.plans import KnownCatalog
+from ringhold.node.requests.query.execution import query_pages
+from ringhold.node.requests.query.leader import sorting
+from ringhold.node.requests.query.planning.planner import Planner
+from ringhold.node.requests.query.planning.plans import KnownCatalog
 
 pytestmark = pytest.mark.long
 

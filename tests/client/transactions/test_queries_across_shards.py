@@ -18,7 +18,7 @@ from ringhold import DuplicateValue, Index, InvalidRequest, Patch, Set, Transact
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.client.operations import CompareRead
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
-from ringhold.node.transactions.observers import OBSERVER_S_MAX
+from ringhold.node.requests.transactions.observers import OBSERVER_S_MAX
 
 pytestmark = pytest.mark.long
 

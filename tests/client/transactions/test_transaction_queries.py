@@ -14,12 +14,12 @@ from support.rivals import as_rival
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import DuplicateValue, Get, Index, InvalidRequest, ModelMismatch, Patch, ReadOnly, Set
-from ringhold.api._internal.wire.read_tokens import decode_read_token
 from ringhold.api.client._async.turns import AsyncTurn
 from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.client.operations import CompareRead
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.wire.read_tokens import decode_read_token
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long

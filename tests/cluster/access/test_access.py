@@ -27,7 +27,6 @@ from ringhold import (
     Set,
     User,
 )
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
 from ringhold.api.proto.ringhold.v1 import (
@@ -40,6 +39,7 @@ from ringhold.api.proto.ringhold.v1 import (
     turns_pb2,
     usage_pb2,
 )
+from ringhold.core.wire.status import from_rpc_error
 from ringhold.node.server.methods import METHODS
 
 pytestmark = pytest.mark.long

@@ -8,7 +8,7 @@ from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.node.datadir.cluster_secret import create_cluster_secret, read_cluster_secrets
+from ringhold.node.state.datadir.cluster_secret import create_cluster_secret, read_cluster_secrets
 
 pytestmark = pytest.mark.long
 

@@ -10,10 +10,10 @@ from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 from support.relay import Relay, relay_to
 
 from ringhold import Client
-from ringhold.api._internal.wire.channels import open_channel
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
-from ringhold.node.peers.raft_websocket import RAFT_PATH
+from ringhold.core.wire.channels import open_channel
+from ringhold.core.wire.status import from_rpc_error
+from ringhold.node.cluster.peers.raft_websocket import RAFT_PATH
 
 pytestmark = pytest.mark.exhaustive
 

@@ -13,8 +13,8 @@ from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import AccessDenied, Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
 from ringhold.api.bulk import export_file
-from ringhold.api.cli.views.cluster import outcome_lines
-from ringhold.node.statemachine.dedupe import LARGE_BYTES_FACTOR
+from ringhold.api.views.cluster import outcome_lines
+from ringhold.node.state.statemachine.dedupe import LARGE_BYTES_FACTOR
 
 pytestmark = pytest.mark.long
 

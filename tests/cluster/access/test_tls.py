@@ -25,8 +25,8 @@ from support.ports import free_ports
 from support.releases import RELEASE_0_9
 
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
+from ringhold.node.base.tls.creation import CertificateAuthority
 from ringhold.node.cli.app import main
-from ringhold.node.tls.creation import CertificateAuthority
 
 pytestmark = pytest.mark.long
 

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.long
 
 IMPATIENT_NODE = """
 import runpy, sys
-from ringhold.node.replication import instant_sweeper
+from ringhold.node.cluster.replication import instant_sweeper
 instant_sweeper.ABANDONED_AFTER_S = 0.5
 del sys.argv[:3]  # up to `python -m`
 runpy.run_module("ringhold", run_name="__main__")

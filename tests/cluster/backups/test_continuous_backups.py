@@ -21,7 +21,6 @@ from support.transcripts import check_commands, check_transcript
 
 from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set, User
 from ringhold.api import backup
-from ringhold.api._internal.restore_positions import RestorePosition, position_key
 from ringhold.api.backup import creating
 from ringhold.api.backup.continuous import (
     following,
@@ -33,6 +32,7 @@ from ringhold.api.backup.continuous.modes import next_mode
 from ringhold.api.backup.continuous.moments import LATEST_MS, time_text
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
+from ringhold.core.wire.restore_positions import RestorePosition, position_key
 
 pytestmark = pytest.mark.long
 

@@ -1,4 +1,4 @@
-"""Copied disks and a concurrent `prune`, with a real node (P23). tests/unit/backup/test_timeline.py draws more."""
+"""Copied disks and a concurrent `prune`, with a real node (P23). tests/unit/api/backup/test_timeline.py draws more."""
 
 import shutil
 

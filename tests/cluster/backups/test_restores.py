@@ -14,11 +14,11 @@ from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client, Conflict, DuplicateValue, Set
 from ringhold.api import backup
-from ringhold.api._internal.restore_positions import position_key
 from ringhold.api.backup import restoring, retrier, selection, workers
 from ringhold.api.backup.contents import ArchivedIndex, ArchivedRecord
 from ringhold.api.client._blocking.backups import BackupCalls
 from ringhold.api.errors import Reason, error_for
+from ringhold.core.wire.restore_positions import position_key
 from ringhold.ring.topology import QUOTAS_MAX
 
 pytestmark = pytest.mark.long

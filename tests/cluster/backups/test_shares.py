@@ -7,8 +7,8 @@ import stat
 import pytest
 
 from ringhold.api import backup
-from ringhold.api._internal.host.durability import write_durably
 from ringhold.api.bulk import export_file
+from ringhold.core.host.durability import write_durably
 
 pytestmark = pytest.mark.long
 

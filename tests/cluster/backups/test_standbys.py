@@ -32,10 +32,10 @@ from ringhold.api.backup.continuous.tickets import FreezeTicket
 from ringhold.api.backup.restored_quotas import present_quotas
 from ringhold.api.bulk import export_file
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
-from ringhold.node.quorum_recovery.application import apply_plan
-from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
-from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.storage import keyspace
+from ringhold.node.control.quorum_recovery.application import apply_plan
+from ringhold.node.control.quorum_recovery.inspection import inspect_node, open_stopped_node
+from ringhold.node.control.quorum_recovery.planning import plan_recovery
+from ringhold.node.state.storage import keyspace
 
 pytestmark = pytest.mark.long
 

@@ -14,9 +14,9 @@ import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, Right, Role, Set, Unavailable
-from ringhold.api._internal.wire.channels import open_channel
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.channels import open_channel
+from ringhold.core.wire.status import from_rpc_error
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ from support.command_line import runner_for
 
 from ringhold import Client, ConditionNotMet
 from ringhold.api.bulk import FileLayout, ImportEvents, ImportStop, ImportStopped, import_file
-from ringhold.api.cli.views import csv_tables
+from ringhold.api.views import csv_tables
 
 pytestmark = pytest.mark.long
 

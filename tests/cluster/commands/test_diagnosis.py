@@ -19,8 +19,8 @@ from support.span_receiver import SpanReceiver, span_receiver
 from support.terminal import on_terminal
 
 from ringhold import Client
-from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.core.wire.channels import open_channel
 from ringhold.node.cli.doctor.findings import connection_problems
 
 pytestmark = pytest.mark.long
@@ -145,9 +145,7 @@ def test_variables_alone_trace_a_command(nodes, receiver: SpanReceiver) -> None:
     for given, printed in (({}, b"False\n"), (variables, b"True\n")):
         # The end of a process waits only briefly for the collector, which is too short on a busy machine.
         flush = (
-            "; ringhold.api._internal.tracing.provider_from_environment('ringhold-client').force_flush()"
-            if given
-            else ""
+            "; ringhold.core.host.tracing.provider_from_environment('ringhold-client').force_flush()" if given else ""
         )
         ended = subprocess.run(
             [sys.executable, "-c", script + flush], env=os.environ | given, capture_output=True, check=True

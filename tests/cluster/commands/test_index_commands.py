@@ -14,8 +14,8 @@ from support.transcripts import check_transcript
 
 from ringhold import Client, DeclaredIndex, DeclaredIndexState
 from ringhold.api.cli.commands import indexes
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.shell.completion import ClusterNames, ShellCompleter
+from ringhold.api.views.errors import CommandFailed
 from ringhold.node.cli.root import PROGRAM
 
 pytestmark = pytest.mark.long

@@ -13,10 +13,10 @@ from support.ports import free_ports
 from support.stopped_nodes import write_to
 
 from ringhold import ChangeRefused, Client, RemoveNode, Set
-from ringhold.node.datadir.directory import IDENTITY_FILE, DataDirectory, Identity
-from ringhold.node.own_records.topology_store import TOPOLOGY_KEY, stored_topology
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.opening import open_engine
+from ringhold.node.state.datadir.directory import IDENTITY_FILE, DataDirectory, Identity
+from ringhold.node.state.own_records.topology_store import TOPOLOGY_KEY, stored_topology
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.opening import open_engine
 from ringhold.ring.changes import remove
 
 pytestmark = pytest.mark.long

@@ -149,7 +149,7 @@ def test_stored_messages_have_the_same_bytes_on_musl(tmp_path: Path) -> None:
 @pytest.mark.exhaustive
 def test_a_node_works_on_musl(monkeypatch: pytest.MonkeyPatch) -> None:
     """It warns with the remedy, and rejects invalid UTF-8 as other nodes do."""
-    monkeypatch.setattr("ringhold.api._internal.host.interpreter.PARENT_VARIABLES", ("RINGHOLD_",))
+    monkeypatch.setattr("ringhold.core.host.interpreter.PARENT_VARIABLES", ("RINGHOLD_",))
     for name, value in MUSL.items():
         monkeypatch.setenv(name, value)
     with LocalCluster() as cluster, cluster.client(timeout=60) as client:

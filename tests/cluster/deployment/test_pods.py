@@ -23,7 +23,7 @@ from support.ports import free_ports
 from support.sample_records import KEYS
 
 from ringhold import Client
-from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
+from ringhold.node.state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 
 pytestmark = [pytest.mark.exhaustive, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 

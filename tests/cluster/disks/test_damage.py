@@ -13,8 +13,8 @@ from support.gateways import replicas_have
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold.api.client import Client
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
 
 pytestmark = pytest.mark.long
 

@@ -12,10 +12,10 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.node.datadir.directory import IDENTITY_FILE, DataDirectory, parse_identity
-from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions
-from ringhold.node.quorum_recovery.inspection import open_stopped_node
-from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition, new_engine_id, read_position_file
+from ringhold.node.control.quorum_recovery.inspection import open_stopped_node
+from ringhold.node.state.datadir.directory import IDENTITY_FILE, DataDirectory, parse_identity
+from ringhold.node.state.own_records.reported_positions import ReportedPosition, ReportedPositions
+from ringhold.node.state.storage.synced_position import POSITION_FILE, EnginePosition, new_engine_id, read_position_file
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ import pytest
 from support import engine_writer
 from support.engine_writer import ExpectedRows, all_rows, last_batch_number, log_restarts, small_engine
 
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.storage.opening import ENGINES
 
 pytestmark = pytest.mark.long
 

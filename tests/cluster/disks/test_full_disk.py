@@ -11,8 +11,8 @@ from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Compare, Delete, Get, RingholdError
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.datadir.disk_space import LAST_BYTES_MAX
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.datadir.disk_space import LAST_BYTES_MAX
+from ringhold.node.state.storage.opening import ENGINES
 
 pytestmark = [
     pytest.mark.exhaustive,

@@ -9,8 +9,8 @@ from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Delete, Set
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.datadir.disk_space import reserve_in_bytes
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.datadir.disk_space import reserve_in_bytes
+from ringhold.node.state.storage.opening import ENGINES
 
 pytestmark = pytest.mark.long
 

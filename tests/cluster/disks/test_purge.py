@@ -20,7 +20,7 @@ from support.planted_values import (
 )
 
 from ringhold import AccessDenied, AsyncClient, Client, Conflict, PurgeProgress
-from ringhold.node.storage.opening import ENGINES
+from ringhold.node.state.storage.opening import ENGINES
 from ringhold.ring.access import Grant, Right, Role
 
 pytestmark = pytest.mark.long

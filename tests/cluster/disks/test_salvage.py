@@ -5,7 +5,7 @@ from support.stopped_nodes import change, write_to
 
 from ringhold import DataLoss
 from ringhold.node.cli.app import main
-from ringhold.node.storage import keyspace
+from ringhold.node.state.storage import keyspace
 from ringhold.testing import LocalCluster
 
 pytestmark = pytest.mark.exhaustive

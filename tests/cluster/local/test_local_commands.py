@@ -11,7 +11,7 @@ from support.releases import RELEASE_0_5
 
 from ringhold import Client, InvalidRequest, RingholdWarning, Set
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.directory import FORMAT, format_of_level, read_identity
+from ringhold.node.state.datadir.directory import FORMAT, format_of_level, read_identity
 from ringhold.ring.topology import FEATURE_LEVEL_MIN
 
 

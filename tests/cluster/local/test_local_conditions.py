@@ -20,9 +20,9 @@ from support.local_directories import nodes_of, wait_until_stopped
 from support.nodes import wait_until
 
 from ringhold import AsyncClient, Client, InDoubt
-from ringhold.api._internal.local import directories
-from ringhold.api._internal.local.directories import DATABASE_FILES, check_owners
-from ringhold.api._internal.local.locks import LockFile
+from ringhold.core.local import directories
+from ringhold.core.local.directories import DATABASE_FILES, check_owners
+from ringhold.core.local.locks import LockFile
 
 OTHER_USER = 65534
 
@@ -221,7 +221,7 @@ def test_no_lock_is_taken_through_the_descriptor_that_has_created_its_file(
     program = """
 import pathlib, sys
 from ringhold import Client
-from ringhold.api._internal.local.locks import LockFile
+from ringhold.core.local.locks import LockFile
 
 with Client.local(sys.argv[1], timeout=60) as client:
     names = ["local.lock", "local.node", "node.lock", "engine/engine.lock"]

@@ -27,21 +27,21 @@ from support.ports import free_ports
 from support.transcripts import check_commands
 
 from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavailable
-from ringhold.api._internal.host.installation import PACKAGE
-from ringhold.api._internal.host.interpreter import python_executable
-from ringhold.api._internal.local.directories import NodeHandle
-from ringhold.api._internal.local.locks import CLIENTS_FILE, GATE_FILE, LOG_FILE, is_locked
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
+from ringhold.core.host.installation import PACKAGE
+from ringhold.core.host.interpreter import python_executable
+from ringhold.core.local.directories import NodeHandle
+from ringhold.core.local.locks import CLIENTS_FILE, GATE_FILE, LOG_FILE, is_locked
 from ringhold.gossip.http import PATH_PREFIX
-from ringhold.node.datadir.directory import DataDirectory, read_identity
-from ringhold.node.datadir.disk_space import SMALL_BALLAST_BYTES
+from ringhold.node.cluster.replication.downtime import WALL_CLOCK_KEY
 from ringhold.node.local.children import is_ready
-from ringhold.node.replication.downtime import WALL_CLOCK_KEY
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
-from ringhold.node.storage.directory_lock import DirectoryLock
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.opening import open_engine
+from ringhold.node.state.datadir.directory import DataDirectory, read_identity
+from ringhold.node.state.datadir.disk_space import SMALL_BALLAST_BYTES
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.storage.directory_lock import DirectoryLock
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.opening import open_engine
 
 GUIDE = Path(__file__).parents[3] / "docs" / "guide" / "local.md"
 

@@ -13,7 +13,7 @@ from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 
 from ringhold import Client
-from ringhold.node.datadir.cluster_secret import create_cluster_secret
+from ringhold.node.state.datadir.cluster_secret import create_cluster_secret
 
 pytestmark = pytest.mark.long
 

@@ -13,7 +13,7 @@ from support.nodes import NodeProcess, node_processes, run_ringhold, running_nod
 from support.sample_records import start_and_wait
 
 from ringhold import Client, ClusterMismatch, KeyNotFound, RingholdError
-from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.directory import DataDirectory
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long

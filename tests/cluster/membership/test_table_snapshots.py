@@ -16,11 +16,11 @@ from support.gateways import GatewayClient
 from support.nodes import node_processes, restart_with_seeds, run_ringhold, running_nodes, wait_until
 
 from ringhold import Client, Tls
-from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.limits import MIB
-from ringhold.node.storage.keyspace import Kind, kind_range
-from ringhold.node.storage.opening import open_engine
+from ringhold.core.wire.channels import open_channel
+from ringhold.node.state.storage.keyspace import Kind, kind_range
+from ringhold.node.state.storage.opening import open_engine
 
 pytestmark = [
     pytest.mark.exhaustive,

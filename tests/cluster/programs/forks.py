@@ -12,7 +12,7 @@ import warnings
 from functools import partial
 
 import ringhold
-from ringhold.api._internal.host.forks import FORKS, UNSEEN_STEP_S
+from ringhold.core.host.forks import FORKS, UNSEEN_STEP_S
 
 warnings.filterwarnings("ignore", ".*fork", DeprecationWarning)  # Python itself warns of forks beside threads
 ROUNDS = int(os.environ.get("ROUNDS", "5"))

@@ -18,9 +18,9 @@ import grpc
 from support.console import PlainBrowser, Shown
 from support.fronts import DirectChannel
 
-from ringhold.api._internal.wire.addresses import parse_address
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import auth_pb2, auth_pb2_grpc, kv_pb2, kv_pb2_grpc
+from ringhold.core.text.addresses import parse_address
+from ringhold.core.wire.status import from_rpc_error
 
 KEY, VALUE = "card", b"4111-1111"
 SERVED = "served"

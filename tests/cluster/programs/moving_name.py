@@ -8,9 +8,9 @@ from pathlib import Path
 import grpc
 
 from ringhold import AsyncClient, Client, ClusterMismatch
-from ringhold.api._internal.wire.status import to_grpc_status
 from ringhold.api.errors import cluster_mismatch
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import TopologyResponse
+from ringhold.core.wire.status import to_grpc_status
 
 NAME, PORT = "db.test", 50051
 TIMEOUT_S = 25

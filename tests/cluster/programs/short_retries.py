@@ -3,7 +3,7 @@
 import runpy
 import sys
 
-from ringhold.node.statemachine import dedupe
+from ringhold.node.state.statemachine import dedupe
 
 dedupe.DEDUPE_WINDOW_MS, dedupe.MINUTE_MS = 15_000, 2_000  # before any other module imports them
 sys.argv = sys.argv[3:]

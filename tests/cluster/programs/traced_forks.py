@@ -5,7 +5,7 @@ import signal
 import sys
 
 from ringhold import Client
-from ringhold.api._internal.tracing import provider_from_environment
+from ringhold.core.host.tracing import provider_from_environment
 
 client = Client(sys.argv[1], timeout=60)
 client.set("parent", "1")

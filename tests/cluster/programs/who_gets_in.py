@@ -17,7 +17,7 @@ from chaos.network import DEVICE, Host, Network, ip
 from support.node_certificates import certificates
 from support.nodes import wait_until
 
-from ringhold.api._internal.open_nodes import FIRST_USER_COMMAND
+from ringhold.core.text.open_nodes import FIRST_USER_COMMAND
 
 from .knocking import KEY, VALUE, Visit
 

@@ -15,7 +15,7 @@ from chaos.network import Network
 from support.container_access import Container
 from support.nodes import wait_until
 
-from ringhold.api._internal.open_nodes import FIRST_USER_COMMAND
+from ringhold.core.text.open_nodes import FIRST_USER_COMMAND
 
 from .knocking import KEY, VALUE, Visit
 from .who_gets_in import OTHER_USER, RINGHOLD, add_host, as_user, start_program

@@ -15,8 +15,8 @@ from support.console import PlainBrowser
 from support.nodes import node_processes, running_nodes
 
 from ringhold import Client, Grant, Right, Role
-from ringhold.api.cli.output import OutputFormat
 from ringhold.api.limits import TTL_MS_MAX, Limits
+from ringhold.api.views.output import OutputFormat
 from ringhold.node.server.console.site import ROUTES
 from ringhold.node.server.console.value_display import key_text
 from ringhold.ring.access import DESCRIPTION_CHARACTERS_MAX, Token

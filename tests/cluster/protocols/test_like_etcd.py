@@ -16,7 +16,7 @@ from support.nodes import node_processes, running_nodes
 from benchmarks import etcd
 from benchmarks.servers import WITHOUT_PROXIES
 from ringhold import Client, Compare, Delete, Get, InvalidRequest, Operation, Record, Set
-from ringhold.api._internal.keys import prefix_end
+from ringhold.core.language.keys import prefix_end
 
 pytestmark = pytest.mark.long
 

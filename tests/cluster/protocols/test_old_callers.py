@@ -5,9 +5,9 @@ import pytest
 from support.nodes import node_processes, running_nodes
 
 from ringhold import __version__
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import CLIENT_RELEASE_KEY
 from ringhold.api.proto.ringhold.v1 import backups_pb2
+from ringhold.core.wire.status import from_rpc_error
 
 pytestmark = pytest.mark.long
 

@@ -6,7 +6,7 @@ from datetime import UTC, date, datetime
 import pytest
 
 from ringhold import ChangeRefused, Client, Index, InvalidRequest
-from ringhold.api._internal.indexes.time_zones import TimeZone
+from ringhold.core.language.indexes.time_zones import TimeZone
 from ringhold.node.cli.doctor.cluster import check_index_rules
 
 pytestmark = pytest.mark.long

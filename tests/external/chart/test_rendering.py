@@ -27,14 +27,14 @@ from support.releases import (
 )
 from support.serve_settings import node_config
 
-from ringhold.api._internal.wire.addresses import parse_address
+from ringhold.core.text.addresses import parse_address
+from ringhold.node.base.memory_budget import CGROUP_RATIO
+from ringhold.node.base.tls.credentials import is_valid_for
+from ringhold.node.base.tls.node_tls import NodeTls
 from ringhold.node.cli.app import main
 from ringhold.node.config import PARTITIONS_DEFAULT, NodeConfig
-from ringhold.node.memory_budget import CGROUP_RATIO
 from ringhold.node.process.division import DivisionRefused, count_processes, process_config
 from ringhold.node.process.first_users import read_first_users
-from ringhold.node.tls.credentials import is_valid_for
-from ringhold.node.tls.node_tls import NodeTls
 from ringhold.ring.placement import partition_shortage
 
 CHART = MANIFESTS / "chart"

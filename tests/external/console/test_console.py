@@ -16,9 +16,9 @@ from playwright.sync_api import Browser, Locator, Page, expect
 from support.nodes import node_processes, run_ringhold, running_nodes
 
 from ringhold import Client, Grant, Right, Role
-from ringhold.api._internal.documents.json_layout import readable_json
-from ringhold.api._internal.slicing import finished
 from ringhold.api.client import DeleteRole, DeleteUser, RevokeToken, Set, User
+from ringhold.core.language.documents.json_layout import readable_json
+from ringhold.core.language.slicing import finished
 from ringhold.node.server.console.value_display import key_text
 
 AXE = Path(__file__).resolve().parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"

@@ -32,7 +32,7 @@ from support.nodes import node_processes, running_nodes
 from ringhold import Client
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.memory_budget import BUDGET_BYTES_MIN
+from ringhold.node.base.memory_budget import BUDGET_BYTES_MIN
 
 SECONDS = 5
 CONNECTIONS = 100

@@ -16,7 +16,7 @@ from support.nodes import wait_until
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.node.datadir.directory import read_identity
+from ringhold.node.state.datadir.directory import read_identity
 
 OPENING = """
 import os

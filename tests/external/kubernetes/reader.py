@@ -22,7 +22,7 @@ from external.kubernetes.places import REPOSITORY
 from ringhold import Client, Reason, RingholdError, Tls
 from ringhold.api.backup import BackupDestination, list_backups
 from ringhold.api.backup.contents import SERIES_PREFIX
-from ringhold.node.datadir.directory import IDENTITY_FILE, parse_identity
+from ringhold.node.state.datadir.directory import IDENTITY_FILE, parse_identity
 
 REGISTRY = "registry.example.com"
 BACKUPS = "s3://backups/ringhold"

@@ -9,7 +9,7 @@ import pytest
 from external.kubernetes.manual import GUIDE, blocks
 from external.kubernetes.places import ZONE_LABEL
 
-from ringhold.node.shutdown.shutdown import OUTAGE_S_MAX
+from ringhold.node.base.shutdown.shutdown import OUTAGE_S_MAX
 
 pytestmark = pytest.mark.in_order
 

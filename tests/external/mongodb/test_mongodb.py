@@ -21,8 +21,8 @@ from pymongo import ReturnDocument
 from pymongo.errors import WriteError
 
 from ringhold import Conflict, InvalidRequest
-from ringhold.api._internal.documents.edits import element_filter
-from ringhold.api._internal.filters.parsing import filter_text
+from ringhold.core.language.documents.edits import element_filter
+from ringhold.core.language.filters.parsing import filter_text
 from ringhold.testing import LocalCluster
 
 # Drawn filters make this mistake on purpose.

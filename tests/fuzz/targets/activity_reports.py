@@ -8,7 +8,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse
-from ringhold.node.admin.activity import LIMIT_MAX, ActivityCollector, ActivityLog
+from ringhold.node.control.admin.activity import LIMIT_MAX, ActivityCollector, ActivityLog
 from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"a",)})

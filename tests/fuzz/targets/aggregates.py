@@ -4,16 +4,16 @@ from contextlib import suppress
 
 from google.protobuf.message import DecodeError
 
-from ringhold.api._internal.aggregates.accumulation import Accumulation
-from ringhold.api._internal.aggregates.aggregations import decode_aggregation
-from ringhold.api._internal.aggregates.notation import NamedAggregation
-from ringhold.api._internal.aggregates.results import Report
-from ringhold.api._internal.slicing import finished
-from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart, Aggregation
-from ringhold.node.query.execution.subtotals import Progress
+from ringhold.core.language.aggregates.accumulation import Accumulation
+from ringhold.core.language.aggregates.aggregations import decode_aggregation
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.aggregates.results import Report
+from ringhold.core.language.slicing import finished
+from ringhold.core.wire import page_token
+from ringhold.node.requests.query.execution.subtotals import Progress
 
 FIXED = NamedAggregation.parse({"a": {"$avg": "n:number"}, "b": {"$max": "t:datetime"}}, "g", skip_invalid=True)
 

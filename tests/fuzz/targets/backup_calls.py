@@ -10,7 +10,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ReadOnly
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.router.failures import PEER_ERRORS
+from ringhold.node.requests.router.failures import PEER_ERRORS
 
 CALLS_MAX = 6
 REQUESTS = {

@@ -7,10 +7,10 @@ from fuzz.targets.commands import operation
 from support.record_group import START_MS, Group
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.operations import Command, encode_restore, encode_set, parse_command
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.operations import Command, encode_restore, encode_set, parse_command
 
 KEYS = (b"k", b"l")
 

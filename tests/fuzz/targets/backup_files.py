@@ -18,7 +18,7 @@ from ringhold.api.backup import (
 from ringhold.api.backup.contents import ArchivedRecord
 from ringhold.api.backup.envelope import checksum, wrap
 from ringhold.api.backup.stores import StoredFile
-from ringhold.api.cli.views.backups import listed_row
+from ringhold.api.views.backups import listed_row
 
 ID = "20260131-120000-000-00000000"
 KEY = BackupKey(bytes(32))

@@ -5,7 +5,7 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, SnapshotAdvice
-from ringhold.node.peers.bandwidth import PADDING_BYTES
+from ringhold.node.cluster.peers.bandwidth import PADDING_BYTES
 
 
 @virtual_time

@@ -9,10 +9,10 @@ from support.stored_keys import kind_of
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.gateway.leader_service import parse_proposed
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import decode_outcome, decode_row
-from ringhold.node.statemachine.operations import (
+from ringhold.node.requests.leader_service import parse_proposed
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.encoding import decode_outcome, decode_row
+from ringhold.node.state.statemachine.operations import (
     BRANCH_SIZES,
     CHECK,
     CHECK_VALUE,
@@ -35,11 +35,11 @@ from ringhold.node.statemachine.operations import (
     encode_set_keeping_ttl,
     encode_touch,
 )
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, dedupe_key, row_key
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, dedupe_key, row_key
 
 GROUP = 1
 LIMITS = Limits()

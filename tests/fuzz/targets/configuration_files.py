@@ -7,9 +7,9 @@ from pathlib import Path
 
 from fuzz.choices import PLACEHOLDERS, Choices
 
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.client._transport.contexts import read_contexts
 from ringhold.api.errors import InvalidRequest
+from ringhold.api.views.errors import CommandFailed
 from ringhold.node.cli.settings import make_config, settings_in_file
 
 LINES = (

@@ -12,10 +12,10 @@ from support.rest import request_bytes
 from support.small_cluster import small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.escaping import UNSAFE
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
-from ringhold.node.memory_budget import MemoryBudget
+from ringhold.core.language.slicing import finished
+from ringhold.core.text.escaping import UNSAFE
+from ringhold.node.base.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
 from ringhold.node.server.console.record_table import record_table
 from ringhold.node.server.console.rendering import Templates

@@ -5,9 +5,9 @@ from hashlib import sha256
 from fuzz.choices import Choices
 
 from ringhold.api.errors import AccessDenied
+from ringhold.node.base.tls.node_tls import subject_of_caller
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller
-from ringhold.node.tls.node_tls import subject_of_caller
 from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules((User("u", ("admin",)),), (), (Token(sha256(b"token").digest(), "u"),))

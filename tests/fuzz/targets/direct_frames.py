@@ -12,8 +12,6 @@ from fuzz.targets.rest_requests import DiscardingTransport
 from support.direct import request_frame
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire import frames
-from ringhold.api._internal.wire.status import to_status
 from ringhold.api.client._async.direct_calls import DirectLink
 from ringhold.api.client._blocking.direct_calls import call_directly
 from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived, SendRequest
@@ -22,7 +20,9 @@ from ringhold.api.client._transport.direct_socket import DirectSocket
 from ringhold.api.errors import error_for
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.memory_budget import MemoryBudget
+from ringhold.core.wire import frames
+from ringhold.core.wire.status import to_status
+from ringhold.node.base.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
 from ringhold.node.server.direct.server import DirectServer
 

@@ -4,9 +4,9 @@ from fuzz.choices import Choices
 from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 
-from ringhold.api._internal.wire.status import from_operation_error, from_status, to_status
 from ringhold.api.errors import CLASS_BY_REASON, DOMAIN, InDoubt, KeyNotFound, RingholdError
 from ringhold.api.proto.ringhold.v1.kv_pb2 import OperationError
+from ringhold.core.wire.status import from_operation_error, from_status, to_status
 
 REASONS = (*CLASS_BY_REASON, "OTHER")
 DETAILS = ("key", "request_id", "anchor", "behind_ms", "stale")

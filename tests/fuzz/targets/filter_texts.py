@@ -2,10 +2,10 @@
 
 from contextlib import suppress
 
-from ringhold.api._internal.documents.json_texts import PIECE_BYTES
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.filters.patterns import PatternTooCostly
 from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.documents.json_texts import PIECE_BYTES
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.filters.patterns import PatternTooCostly
 
 
 def check(data: bytes) -> None:

@@ -6,8 +6,8 @@ from contextlib import suppress
 from fuzz.choices import Choices
 from xxhash import xxh3_64_hexdigest
 
-from ringhold.node.statemachine.encoding import decode_row
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
 from ringhold.node.upgrade import format_1
 from ringhold.node.upgrade.directories import decode_identity_file
 from ringhold.node.upgrade.planning import new_rows

@@ -8,8 +8,8 @@ from fuzz.choices import Choices
 from support.gossip import member
 
 from ringhold.gossip.core.wire import WireError, decode, encode
-from ringhold.node.membership.feature_levels import FeatureLevels
-from ringhold.node.membership.formation import FormationState, decide, decide_after_engine_loss
+from ringhold.node.cluster.membership.feature_levels import FeatureLevels
+from ringhold.node.cluster.membership.formation import FormationState, decide, decide_after_engine_loss
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 

@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     RebuildIndexRequest,
 )
 from ringhold.node.node import RunningNode
-from ringhold.node.router.failures import PEER_ERRORS
+from ringhold.node.requests.router.failures import PEER_ERRORS
 
 CALLS_MAX = 6
 

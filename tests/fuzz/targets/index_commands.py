@@ -6,13 +6,13 @@ from fuzz.choices import Choices
 from fuzz.targets.commands import operation
 from support.record_group import GROUP, START_MS, Group
 
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
-from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine.catalog import encode_index_command, load_catalog, load_copy
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.derivation import additions_to
-from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
+from ringhold.core.language.slicing import finished
+from ringhold.node.control.indexes.builder import next_step
+from ringhold.node.state.statemachine.catalog import encode_index_command, load_catalog, load_copy
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.derivation import additions_to
+from ringhold.node.state.statemachine.operations import Command, encode_set, parse_command, wrap_command
 
 VALUES = (b'{"a": "x"}', b'{"a": [1, 2], "b": 3}', b'{"a": {}}', b"7")
 

@@ -8,21 +8,21 @@ from dataclasses import replace
 from fuzz.choices import Choices
 
 from ringhold import decode_index_value
-from ringhold.api._internal.documents.json_texts import BrokenJson, is_too_deep, masked, unmasked
-from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import (
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.documents.json_texts import BrokenJson, is_too_deep, masked, unmasked
+from ringhold.core.language.indexes.field_values import ENTRIES_MAX
+from ringhold.core.language.indexes.index_definitions import (
     FIELDS_MAX,
     FIRST_RULES,
     POSITION_RULES,
     SIGNED_RULES,
     IndexDefinition,
 )
-from ringhold.api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable, check_defaults
-from ringhold.api._internal.indexes.index_fields import split_field_list
-from ringhold.api._internal.indexes.index_values import without_directions
-from ringhold.api._internal.slicing import finished
-from ringhold.api.errors import InvalidRequest
-from ringhold.node.statemachine.encoding import encode_derived, is_valid_derived
+from ringhold.core.language.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable, check_defaults
+from ringhold.core.language.indexes.index_fields import split_field_list
+from ringhold.core.language.indexes.index_values import without_directions
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.statemachine.encoding import encode_derived, is_valid_derived
 
 FIELDS = (
     "a",

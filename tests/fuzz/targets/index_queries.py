@@ -12,21 +12,21 @@ from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
-from ringhold.api._internal.indexes.index_values import encode_index_value
-from ringhold.api._internal.indexes.selections import selects_whole_index
-from ringhold.api._internal.slicing import finished
-from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.hash_tags import home_key_of
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.query.planning.selection_ranges import equal_values, selected_ranges
-from ringhold.node.reading.projection import chosen_by, project_row
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row
-from ringhold.node.statemachine.operations import NOTE, Command, encode_operation
-from ringhold.node.transactions.plans import group_of_key
+from ringhold.core.language.indexes.index_definitions import SIGNED_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.core.language.indexes.selections import selects_whole_index
+from ringhold.core.language.slicing import finished
+from ringhold.core.wire import page_token
+from ringhold.core.wire.hash_tags import home_key_of
+from ringhold.node.requests.query.planning.selection_ranges import equal_values, selected_ranges
+from ringhold.node.requests.transactions.plans import group_of_key
+from ringhold.node.state.reading.projection import chosen_by, project_row
+from ringhold.node.state.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.state.statemachine.operations import NOTE, Command, encode_operation
 
 VALUES = (b"", b"v", b"1", b"1\x00", b"-1e999", b"true", b"2026-01-31", b"\xf8", b"\xfb", b"\xff", b"\xfdv\x00")
 TYPED = tuple(map(encode_index_value, (1, 2, True, ("v",), ("v", None, 1), 1e23, date.min, date.max)))

@@ -13,8 +13,8 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ReadOnly, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, Request
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.backups.last_backup import reported_points
-from ringhold.node.router.failures import PEER_ERRORS
+from ringhold.node.control.backups.last_backup import reported_points
+from ringhold.node.requests.router.failures import PEER_ERRORS
 from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 
 CALLS_MAX = 6

@@ -4,10 +4,10 @@ from fuzz.choices import Choices
 from fuzz.targets.stored_records import engine_with, stored_message
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry, LogSummary
-from ringhold.node.replication.raft_storage import load_log
-from ringhold.node.storage.checksums import HEADER_BYTES, add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import log_key, log_summary_key
+from ringhold.node.cluster.replication.raft_storage import load_log
+from ringhold.node.state.storage.checksums import HEADER_BYTES, add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import log_key, log_summary_key
 
 
 def check(data: bytes) -> None:

@@ -16,8 +16,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     PackedRows,
     Reply,
 )
-from ringhold.node.peers.exchange import RequestLost
-from ringhold.node.router.forwarding import answer_in, applied_in
+from ringhold.node.cluster.peers.exchange import RequestLost
+from ringhold.node.requests.router.forwarding import answer_in, applied_in
 
 PENDING_READS = 3
 

@@ -5,15 +5,15 @@ from contextlib import suppress
 from fuzz.choices import Choices
 from xxhash import xxh3_64_digest, xxh32_digest
 
-from ringhold.api._internal.documents.json_forms import token_text
-from ringhold.api._internal.indexes.index_fields import IndexField
-from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
-from ringhold.node.query.execution.counts import decode_count_position
-from ringhold.node.query.leader.indexed_sorts import SortPositions
-from ringhold.node.statemachine.query_spec import SortIndex, Sorting
-from ringhold.node.storage.keyspace import Bounds, bounds_after, make_pair, prefix_bounds, split_pair
+from ringhold.core.language.documents.json_forms import token_text
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.wire import page_token
+from ringhold.node.requests.query.execution.counts import decode_count_position
+from ringhold.node.requests.query.leader.indexed_sorts import SortPositions
+from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
+from ringhold.node.state.storage.keyspace import Bounds, bounds_after, make_pair, prefix_bounds, split_pair
 
 GROUPS = range(1, 33)
 BOUNDS = prefix_bounds(b"a")

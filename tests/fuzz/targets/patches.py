@@ -3,15 +3,15 @@
 from fuzz.choices import Choices
 from support.memory_engine import MemoryEngine
 
-from ringhold.api._internal.documents.edits import Edit, EditKind
-from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.gateway.leader_service import parse_proposed
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
-from ringhold.node.statemachine.operations import (
+from ringhold.core.language.documents.edits import Edit, EditKind
+from ringhold.core.language.slicing import finished
+from ringhold.node.requests.leader_service import parse_proposed
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.encoding import Verdict, decode_outcome, decode_row
+from ringhold.node.state.statemachine.operations import (
     CHECK,
     Command,
     Condition,
@@ -24,13 +24,13 @@ from ringhold.node.statemachine.operations import (
     encode_transaction,
     wrap_command,
 )
-from ringhold.node.statemachine.patches import Edited, encode_edited, encode_requested
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.rehearsal import PatchingRehearsal
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
+from ringhold.node.state.statemachine.patches import Edited, encode_edited, encode_requested
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.rehearsal import PatchingRehearsal
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
 
 GROUP = 1
 LIMITS = Limits()

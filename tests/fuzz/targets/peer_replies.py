@@ -9,7 +9,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import Respond
+from ringhold.node.cluster.peers.exchange import Respond
 
 
 class FaultyService:

@@ -8,7 +8,7 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ringhold.node.statemachine.operations import Command
+from ringhold.node.state.statemachine.operations import Command
 
 
 @virtual_time

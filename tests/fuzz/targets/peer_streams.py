@@ -17,17 +17,17 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
 from ringhold.gossip.cluster_secrets import prove
-from ringhold.node.own_records.reported_positions import ReportedPositions
-from ringhold.node.peers.authentication import CHALLENGE_BYTES, OPENING
-from ringhold.node.peers.dial_log import DialLog
-from ringhold.node.peers.exchange import Exchange
-from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
-from ringhold.node.peers.links import Links
-from ringhold.node.peers.network_transport import NetworkTransport
-from ringhold.node.peers.raft_exchange import RaftExchange
-from ringhold.node.peers.transport import PeerAddress, PeerHandlers
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.authentication import CHALLENGE_BYTES, OPENING
+from ringhold.node.cluster.peers.dial_log import DialLog
+from ringhold.node.cluster.peers.exchange import Exchange
+from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
+from ringhold.node.cluster.peers.links import Links
+from ringhold.node.cluster.peers.network_transport import NetworkTransport
+from ringhold.node.cluster.peers.raft_exchange import RaftExchange
+from ringhold.node.cluster.peers.transport import PeerAddress, PeerHandlers
+from ringhold.node.state.own_records.reported_positions import ReportedPositions
 from ringhold.ring.topology import FEATURE_LEVEL
 
 OWN, PEER = "b", "a"

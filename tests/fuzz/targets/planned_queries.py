@@ -4,26 +4,26 @@ import json
 from contextlib import suppress
 from itertools import chain
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.field_values import NotIndexable
-from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
-from ringhold.api._internal.indexes.index_values import join_fields
-from ringhold.api._internal.indexes.sort_values import sort_values
-from ringhold.api._internal.slicing import finished
-from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.coalesced_pages import coalesced_request, lookup_of
-from ringhold.api._internal.wire.positions import QueryCursor, position_in
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
-from ringhold.node.query.execution.counts import Begun
-from ringhold.node.query.execution.key_walk import SweepPosition, WalkPosition
-from ringhold.node.query.execution.mirrored_pairs import mirrored_edge, stored_edge
-from ringhold.node.query.planning.field_bounds import Scope
-from ringhold.node.query.planning.index_advice import Unserved, advice_on, needs_index
-from ringhold.node.query.planning.index_choice import access_to, parse_order
-from ringhold.node.reading.united_indexes import BranchOrder
-from ringhold.node.statemachine.query_spec import IndexBranch
-from ringhold.node.storage.keyspace import leading_fields, make_pair
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.field_values import NotIndexable
+from ringhold.core.language.indexes.index_definitions import SIGNED_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_values import join_fields
+from ringhold.core.language.indexes.sort_values import sort_values
+from ringhold.core.language.slicing import finished
+from ringhold.core.wire import page_token
+from ringhold.core.wire.coalesced_pages import coalesced_request, lookup_of
+from ringhold.core.wire.positions import QueryCursor, position_in
+from ringhold.node.requests.query.execution.counts import Begun
+from ringhold.node.requests.query.execution.key_walk import SweepPosition, WalkPosition
+from ringhold.node.requests.query.execution.mirrored_pairs import mirrored_edge, stored_edge
+from ringhold.node.requests.query.planning.field_bounds import Scope
+from ringhold.node.requests.query.planning.index_advice import Unserved, advice_on, needs_index
+from ringhold.node.requests.query.planning.index_choice import access_to, parse_order
+from ringhold.node.state.reading.united_indexes import BranchOrder
+from ringhold.node.state.statemachine.query_spec import IndexBranch
+from ringhold.node.state.storage.keyspace import leading_fields, make_pair
 
 
 def check_joined(text: str) -> None:

@@ -19,7 +19,7 @@ from ringhold.api.backup.continuous.following import last_stored
 from ringhold.api.backup.continuous.moments import LATEST_MS
 from ringhold.api.backup.continuous.states import chain_at
 from ringhold.api.backup.envelope import wrap
-from ringhold.api.cli.views.restore_points import series_json, series_lines
+from ringhold.api.views.restore_points import series_json, series_lines
 
 SERIES = f"points-{ID}", f"points-{ID[:-1]}1"
 FIRST = f"{SERIES[0]}/000000-{10:013}-1.point"

@@ -9,7 +9,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import Conflict, InvalidRequest
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PurgeReply, PurgeRequest, Request
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
-from ringhold.node.router.peer_service import in_task
+from ringhold.node.requests.router.peer_service import in_task
 
 ROUNDS = 10
 

@@ -5,8 +5,8 @@ from support.raft_replica import Harness, entry, harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.raft.messages import APPEND_RESPONSE, GONE, RESPONSE_KINDS, SNAPSHOT_OFFER
-from ringhold.node.raft.validation import InvalidMessage, check_heartbeat
+from ringhold.node.state.raft.messages import APPEND_RESPONSE, GONE, RESPONSE_KINDS, SNAPSHOT_OFFER
+from ringhold.node.state.raft.validation import InvalidMessage, check_heartbeat
 
 NODES = ("n2", "n3", "stranger")
 

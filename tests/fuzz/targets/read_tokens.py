@@ -6,17 +6,17 @@ from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import KEYS, apply, log_entry, restarted
 from support.memory_engine import MemoryEngine
 
-from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token, spans_shards
-from ringhold.api._internal.wire.transactions import keys_of_transaction
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges, TransactRequest
-from ringhold.node.statemachine import operations
-from ringhold.node.statemachine.encoding import decode_outcome
-from ringhold.node.statemachine.operations import Command, wrap_command
-from ringhold.node.statemachine.range_checks import RangeDigest
-from ringhold.node.transactions.requests import operations_of
+from ringhold.core.wire.read_tokens import decode_read_token, encode_read_token, spans_shards
+from ringhold.core.wire.transactions import keys_of_transaction
+from ringhold.node.requests.gateway.transaction_requests import operations_of
+from ringhold.node.state.statemachine import operations
+from ringhold.node.state.statemachine.encoding import decode_outcome
+from ringhold.node.state.statemachine.operations import Command, wrap_command
+from ringhold.node.state.statemachine.range_checks import RangeDigest
 
 SHARD_KEYS = (b"{t}1", b"{t}2", b"{u}1")
 

@@ -5,9 +5,14 @@ import json
 from fuzz.choices import Choices, encode_json
 from support.survivors import copy, members, topology
 
-from ringhold.node.quorum_recovery.documents import MalformedDocument, decode_document, encode_document, fingerprint
-from ringhold.node.quorum_recovery.plans import GroupPlan, GroupVerdict, RecoveryPlan
-from ringhold.node.quorum_recovery.reports import NodeReport
+from ringhold.node.control.quorum_recovery.documents import (
+    MalformedDocument,
+    decode_document,
+    encode_document,
+    fingerprint,
+)
+from ringhold.node.control.quorum_recovery.plans import GroupPlan, GroupVerdict, RecoveryPlan
+from ringhold.node.control.quorum_recovery.reports import NodeReport
 
 REPLICA = copy("abc")
 REPORT = NodeReport("a", "name-a", "old-id", "sqlite", 1, topology("abc"), (REPLICA,), has_modes=True)

@@ -5,7 +5,7 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DigestReply, DigestRequest, Request
-from ringhold.node.router.peer_service import in_task
+from ringhold.node.requests.router.peer_service import in_task
 
 
 @virtual_time

@@ -13,7 +13,7 @@ from support.small_cluster import small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import Limits
-from ringhold.node.memory_budget import MemoryBudget
+from ringhold.node.base.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
 from ringhold.node.server.http_connections import HttpConnection
 from ringhold.node.server.rest.parsing import ParameterParser

@@ -3,7 +3,7 @@
 from fuzz.choices import Choices
 from fuzz.targets.backup_files import ID, spliced
 
-from ringhold.api._internal.restore_positions import RestorePosition, position_in, position_key
+from ringhold.core.wire.restore_positions import RestorePosition, position_in, position_key
 
 VALID = RestorePosition(ID, ["n"], 2, {1: b"k"}, prefix=b"a/", to_prefix=b"b/").encode()
 

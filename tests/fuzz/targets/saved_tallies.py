@@ -2,7 +2,7 @@
 
 from fuzz.targets.stored_records import engine_with
 
-from ringhold.node.own_records.saved_usage import USAGE_COUNTER_PREFIX, load_usage_counters
+from ringhold.node.state.own_records.saved_usage import USAGE_COUNTER_PREFIX, load_usage_counters
 
 
 def check(data: bytes) -> None:

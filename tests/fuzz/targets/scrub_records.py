@@ -4,11 +4,11 @@ import json
 
 from fuzz.choices import Choices
 
-from ringhold.node.scrub.differences import Difference
-from ringhold.node.scrub.progress import FailedComparisons, ScrubPass, ScrubPosition, ScrubRecord, Stage
-from ringhold.node.scrub.sweep import Sweep, listed_entries
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
-from ringhold.node.storage.keyspace import Kind, kind_range
+from ringhold.node.cluster.scrub.differences import Difference
+from ringhold.node.cluster.scrub.progress import FailedComparisons, ScrubPass, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.cluster.scrub.sweep import Sweep, listed_entries
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.storage.keyspace import Kind, kind_range
 
 POSITION = ScrubPosition(1, Stage.LOG, kind_range(Kind.LOG, 1))
 DIFFERENCE = Difference(1, b"a", b"b", ("id",), is_minority=True)

@@ -4,11 +4,11 @@ from fuzz.choices import Choices
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of
-from ringhold.node.snapshots.installation import Installation
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import belongs_to_group, row_key
-from ringhold.node.storage.tables import TablePart
+from ringhold.node.cluster.snapshots.chunks import InvalidChunk, checksum_of
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.keyspace import belongs_to_group, row_key
+from ringhold.node.state.storage.tables import TablePart
 
 GROUP = 1
 

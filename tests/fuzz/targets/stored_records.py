@@ -9,19 +9,19 @@ from support.memory_engine import MemoryEngine
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
-from ringhold.node.datadir.directory import Identity, format_identity, parse_identity
-from ringhold.node.own_records.rebuilt_engine import RebuiltEngine
-from ringhold.node.own_records.reported_positions import ReportedPosition
-from ringhold.node.own_records.starts import decode_start
-from ringhold.node.replication.raft_storage import RaftStateLost, load_hard_state, load_log
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import decode_outcome, decode_row
-from ringhold.node.statemachine.topology import TOPOLOGY_KEY, load_topology
-from ringhold.node.storage.checksums import Damaged, add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import log_key, replica_key, row_key, split_index_key, state_key, vote_key
-from ringhold.node.storage.replica_records import load_replica_record
-from ringhold.node.storage.synced_position import EnginePosition, PositionLost, read_slots
+from ringhold.node.cluster.replication.raft_storage import RaftStateLost, load_hard_state, load_log
+from ringhold.node.state.datadir.directory import Identity, format_identity, parse_identity
+from ringhold.node.state.own_records.rebuilt_engine import RebuiltEngine
+from ringhold.node.state.own_records.reported_positions import ReportedPosition
+from ringhold.node.state.own_records.starts import decode_start
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import decode_outcome, decode_row
+from ringhold.node.state.statemachine.topology import TOPOLOGY_KEY, load_topology
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import log_key, replica_key, row_key, split_index_key, state_key, vote_key
+from ringhold.node.state.storage.replica_records import load_replica_record
+from ringhold.node.state.storage.synced_position import EnginePosition, PositionLost, read_slots
 from ringhold.ring.topology import SYSTEM_GROUP, InvalidTopology
 
 IDENTITY = json.loads(format_identity(Identity("n1", "a", "c", "sqlite", 3)))

@@ -8,10 +8,10 @@ from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.statemachine.topology import TopologyStateMachine, decode_change, encode_change
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.statemachine.topology import TopologyStateMachine, decode_change, encode_change
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.access import AccessOperation, AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.changes import TopologyChange, change_access, decommission
 from ringhold.ring.placement import initial_topology

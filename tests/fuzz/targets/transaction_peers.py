@@ -12,9 +12,9 @@ from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Attempts, Reply, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Decision, Report
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import Respond
-from ringhold.node.router.peer_service import PeerService
-from ringhold.node.statemachine.encoding import Verdict, decode_outcome, encode_details
+from ringhold.node.cluster.peers.exchange import Respond
+from ringhold.node.requests.router.peer_service import PeerService
+from ringhold.node.state.statemachine.encoding import Verdict, decode_outcome, encode_details
 from ringhold.ring.topology import group_of_partition
 
 

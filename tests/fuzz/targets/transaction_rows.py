@@ -6,13 +6,13 @@ from support.memory_engine import MemoryEngine
 from support.scrubbing import damage_in
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, Decision, GroupState, PreparedPart
-from ringhold.node.statemachine.encoding import decode_outcome
-from ringhold.node.statemachine.operations import parse_command
-from ringhold.node.statemachine.steps import part_id
-from ringhold.node.storage.checksums import Damaged, add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, prefix, state_key
-from ringhold.node.transactions.parts import finish_commands
+from ringhold.node.requests.transactions.parts import finish_commands
+from ringhold.node.state.statemachine.encoding import decode_outcome
+from ringhold.node.state.statemachine.operations import parse_command
+from ringhold.node.state.statemachine.steps import part_id
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, prefix, state_key
 
 
 def row(choices: Choices) -> tuple[bytes, bytes]:

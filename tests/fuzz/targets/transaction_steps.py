@@ -18,18 +18,18 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     LogEntry,
     TransactionStep,
 )
-from ringhold.node.statemachine import operations
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.catalog import encode_index_command
-from ringhold.node.statemachine.contract import UnknownCommand, load_state
-from ringhold.node.statemachine.encoding import NO_INDEXES, decode_outcome, encode_derived
-from ringhold.node.statemachine.operations import Command, Condition, ConditionKind, parse_command, wrap_command
-from ringhold.node.statemachine.patches import VALUE, encode_result
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.statemachine.steps import part_id
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import escape
+from ringhold.node.state.statemachine import operations
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.catalog import encode_index_command
+from ringhold.node.state.statemachine.contract import UnknownCommand, load_state
+from ringhold.node.state.statemachine.encoding import NO_INDEXES, decode_outcome, encode_derived
+from ringhold.node.state.statemachine.operations import Command, Condition, ConditionKind, parse_command, wrap_command
+from ringhold.node.state.statemachine.patches import VALUE, encode_result
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.statemachine.steps import part_id
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import escape
 
 GROUP = 1
 KEYS = (b"k", b"l", b"m")

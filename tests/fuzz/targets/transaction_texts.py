@@ -4,11 +4,11 @@ import os
 from contextlib import suppress
 
 from ringhold.api.cli.commands.transactions import verbs
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.transaction_format import parse_transaction
-from ringhold.api.cli.words import quoted_word, split_words
 from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.errors import InvalidRequest
+from ringhold.api.views.errors import CommandFailed
+from ringhold.api.views.words import quoted_word, split_words
 
 
 def check(data: bytes) -> None:

@@ -8,9 +8,9 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
 from ringhold.api.proto.ringhold.v1 import usage_pb2
-from ringhold.node.router.failures import PEER_ERRORS
-from ringhold.node.statemachine.quotas import quota_error
-from ringhold.node.statemachine.sizes import stored_size
+from ringhold.node.requests.router.failures import PEER_ERRORS
+from ringhold.node.state.statemachine.quotas import quota_error
+from ringhold.node.state.statemachine.sizes import stored_size
 
 CALLS_MAX = 6
 

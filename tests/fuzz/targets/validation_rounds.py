@@ -8,7 +8,6 @@ from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.transacting import transact
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     ConfirmRequest,
@@ -19,6 +18,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
 )
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.wire.read_tokens import decode_read_token, encode_read_token
 
 
 class FaultyObserver(FaultyService):

@@ -9,14 +9,14 @@ from fuzz.choices import Choices
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire import page_token
-from ringhold.api._internal.wire.watch_token import WatchToken, decode_watch_token
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import Respond
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.storage.keyspace import keys_with_prefix
+from ringhold.core.wire import page_token
+from ringhold.core.wire.watch_token import WatchToken, decode_watch_token
+from ringhold.node.cluster.peers.exchange import Respond
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.storage.keyspace import keys_with_prefix
 
 DELETE_CHECKSUM = page_token.query_checksum("", "delete", keys_with_prefix(b"x"), descending=False)
 

@@ -3,7 +3,7 @@
 from base64 import urlsafe_b64encode
 from datetime import UTC, datetime
 
-from ringhold.api._internal.indexes.time_zones import TimeZone, abbreviated
+from ringhold.core.language.indexes.time_zones import TimeZone, abbreviated
 
 
 def check(data: bytes) -> None:

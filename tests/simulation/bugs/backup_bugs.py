@@ -5,7 +5,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.storage.keyspace import Kind
 
 from ..world import seams
 from ..world.patches import patched

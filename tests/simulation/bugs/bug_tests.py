@@ -30,7 +30,7 @@ RAFT_SCENARIOS = {
     "read_without_confirmation": ("read_at_deposed_leader", "n1 answers r1: index 1"),
     "read_before_first_commit": ("read_before_first_commit", "n1 answers r1: index 0"),
 }
-"""By planted bug: a file in tests/unit/raft/scenarios that detects it, and what is printed there only with the bug."""
+"""By planted bug: a Raft scenario that detects it, and what is printed there only with the bug."""
 
 COPY_VIOLATIONS = {
     "writers_resumed_late": "failed in a healthy cluster",

@@ -6,18 +6,18 @@ from copy import copy
 from typing import Any
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, ClaimStep, LocalIndex
-from ringhold.node.indexes import bulk_claims
-from ringhold.node.indexes.bulk_claims import BulkClaims
-from ringhold.node.statemachine import claims as stored_claims
-from ringhold.node.statemachine import declared_indexes
-from ringhold.node.statemachine.catalog import BUILDING
-from ringhold.node.statemachine.claims import StoredClaims
-from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
-from ringhold.node.statemachine.locks import Locks
-from ringhold.node.statemachine.steps import CANDIDATES_MAX
-from ringhold.node.storage.checksums import decode_message
-from ringhold.node.storage.keyspace import row_key
-from ringhold.node.transactions import claiming_writes, claims
+from ringhold.node.control.indexes import bulk_claims
+from ringhold.node.control.indexes.bulk_claims import BulkClaims
+from ringhold.node.requests.transactions import claiming_writes, claims
+from ringhold.node.state.statemachine import claims as stored_claims
+from ringhold.node.state.statemachine import declared_indexes
+from ringhold.node.state.statemachine.catalog import BUILDING
+from ringhold.node.state.statemachine.claims import StoredClaims
+from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.state.statemachine.locks import Locks
+from ringhold.node.state.statemachine.steps import CANDIDATES_MAX
+from ringhold.node.state.storage.checksums import decode_message
+from ringhold.node.state.storage.keyspace import row_key
 
 from ..workloads import build_scripts
 from ..world.patches import patched

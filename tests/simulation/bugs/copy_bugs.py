@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
-from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.cluster.replication.write_loop import WriteLoop
 
 from ..world import seams
 from ..world.patches import patched

@@ -7,12 +7,12 @@ from typing import Any
 from msgspec import structs
 from xxhash import xxh3_64_digest
 
-from ringhold.node.statemachine.catalog import BUILDING, DROPPING, load_catalog
-from ringhold.node.statemachine.encoding import decode_row
-from ringhold.node.statemachine.operations import DELETE
-from ringhold.node.statemachine.patches import NO_RECORD
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.keyspace import Kind, row_key
+from ringhold.node.state.statemachine.catalog import BUILDING, DROPPING, load_catalog
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.operations import DELETE
+from ringhold.node.state.statemachine.patches import NO_RECORD
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.keyspace import Kind, row_key
 
 from ..world import seams
 from ..world.patches import patched

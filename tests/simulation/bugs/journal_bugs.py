@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ringhold.node.statemachine.operations import STANDBY_STEP, TOUCH
+from ringhold.node.state.statemachine.operations import STANDBY_STEP, TOUCH
 
 from ..workloads.journal_workload import STANDBY
 from ..world import seams

@@ -8,17 +8,17 @@ from typing import Any, TypeAlias
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.peers.exchange import RequestLost, RequestNotSent
-from ringhold.node.query.leader.local_query import LocalQueries, NodeAnswer
-from ringhold.node.replication.groups import Groups
-from ringhold.node.replication.pending import ReadAnswer
-from ringhold.node.router.retries import Attempts
-from ringhold.node.router.router import Router
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.encoding import ROW
-from ringhold.node.statemachine.operations import SET, parse_command
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Bounds, Kind
+from ringhold.node.cluster.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.pending import ReadAnswer
+from ringhold.node.requests.query.leader.local_query import LocalQueries, NodeAnswer
+from ringhold.node.requests.router.retries import Attempts
+from ringhold.node.requests.router.router import Router
+from ringhold.node.state.statemachine.dedupe import DedupeTable
+from ringhold.node.state.statemachine.encoding import ROW
+from ringhold.node.state.statemachine.operations import SET, parse_command
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Bounds, Kind
 
 from ..world import seams
 from ..world.patches import patched

@@ -6,13 +6,13 @@ from typing import Any
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
-from ringhold.node.raft.log import Entry
-from ringhold.node.raft.messages import APPEND_RESPONSE
-from ringhold.node.raft.read_index import ReadIndexRounds
-from ringhold.node.raft.replica import LeaderState, Replica
-from ringhold.node.raft.states import Ready, Writes
-from ringhold.node.raft.support import SUPPORT_FROM_S, Support
-from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.state.raft.log import Entry
+from ringhold.node.state.raft.messages import APPEND_RESPONSE
+from ringhold.node.state.raft.read_index import ReadIndexRounds
+from ringhold.node.state.raft.replica import LeaderState, Replica
+from ringhold.node.state.raft.states import Ready, Writes
+from ringhold.node.state.raft.support import SUPPORT_FROM_S, Support
 
 from ..world import seams
 from ..world.patches import patched
@@ -423,4 +423,4 @@ RARE_RAFT_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     late_answer_ends_support,
 )
 """Bugs that dozens of seeds do not detect, because they need a rare sequence of events. Each is detected by a
-scenario in tests/unit/raft/test_scenarios.py."""
+scenario in tests/unit/node/state/raft/test_scenarios.py."""

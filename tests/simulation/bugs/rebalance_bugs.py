@@ -6,17 +6,17 @@ from dataclasses import replace
 from typing import Any
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.replica import Replica
-from ringhold.node.rebalance import rebalancer, steps
-from ringhold.node.rebalance.node_admission import NodeAdmission
-from ringhold.node.rebalance.placements import PlacementService
-from ringhold.node.rebalance.rebalancer import Rebalancer
-from ringhold.node.replication.events import ConfigurationApplied
-from ringhold.node.replication.membership_change import LedGroup, MembershipChanges
-from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.router.leader_cache import LeaderCache
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.cluster.replication.events import ConfigurationApplied
+from ringhold.node.cluster.replication.membership_change import LedGroup, MembershipChanges
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.control.rebalance import rebalancer, steps
+from ringhold.node.control.rebalance.node_admission import NodeAdmission
+from ringhold.node.control.rebalance.placements import PlacementService
+from ringhold.node.control.rebalance.rebalancer import Rebalancer
+from ringhold.node.requests.router.leader_cache import LeaderCache
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.topology import NodeState, Topology
 

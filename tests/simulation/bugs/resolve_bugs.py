@@ -5,13 +5,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
-from ringhold.node.replication.pending import Applied
-from ringhold.node.replication.proposals import Proposals
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
-from ringhold.node.statemachine.operations import Command, split_owner
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.keyspace import dedupe_key
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.cluster.replication.proposals import Proposals
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.state.statemachine.operations import Command, split_owner
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.keyspace import dedupe_key
 
 from ..world import seams
 from ..world.patches import patched

@@ -5,24 +5,24 @@ from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
-from ringhold.node.own_records.rebuilt_engine import load_rebuilt_engine
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.raft.messages import LEADER_KINDS, SNAPSHOT_OFFER
-from ringhold.node.replication import raft_storage
-from ringhold.node.replication.groups import Groups
-from ringhold.node.replication.pending import ReadAnswer
-from ringhold.node.replication.proposals import Proposals
-from ringhold.node.replication.replicas import ReplicaSet
-from ringhold.node.snapshots.changed_keys import ChangedKeys
-from ringhold.node.snapshots.chunks import SnapshotRows
-from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.operations import ParsedCommand
-from ringhold.node.storage.checksums import HEADER_BYTES
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, kind_range, row_key
-from ringhold.node.storage.replica_records import GONE, INSTALLING, put_new_replica
-from ringhold.node.storage.sequenced import SequencedEngine
+from ringhold.node.cluster.replication import raft_storage
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.pending import ReadAnswer
+from ringhold.node.cluster.replication.proposals import Proposals
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.cluster.snapshots.changed_keys import ChangedKeys
+from ringhold.node.cluster.snapshots.chunks import SnapshotRows
+from ringhold.node.cluster.snapshots.source import SnapshotSource
+from ringhold.node.state.own_records.rebuilt_engine import load_rebuilt_engine
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.raft.messages import LEADER_KINDS, SNAPSHOT_OFFER
+from ringhold.node.state.statemachine.dedupe import DedupeTable
+from ringhold.node.state.statemachine.operations import ParsedCommand
+from ringhold.node.state.storage.checksums import HEADER_BYTES
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, kind_range, row_key
+from ringhold.node.state.storage.replica_records import GONE, INSTALLING, put_new_replica
+from ringhold.node.state.storage.sequenced import SequencedEngine
 
 from ..world import seams
 from ..world.patches import patched

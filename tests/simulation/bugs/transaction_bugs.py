@@ -12,9 +12,9 @@ from typing import Any
 import msgspec
 
 from ringhold.api.errors import Reason
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
-from ringhold.node.statemachine.locks import ClaimName
-from ringhold.node.statemachine.steps import PART_ID_BYTES
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.state.statemachine.locks import ClaimName
+from ringhold.node.state.statemachine.steps import PART_ID_BYTES
 
 from ..world import seams
 from ..world.patches import Replace, patched

@@ -10,8 +10,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     CONFIRMATION_LOST,
     CONFIRMATION_UNCHANGED,
 )
-from ringhold.node.transactions.attempts import prepare_attempt
-from ringhold.node.transactions.parts import given_up
+from ringhold.node.requests.transactions.attempts import prepare_attempt
+from ringhold.node.requests.transactions.parts import given_up
 
 from ..world import seams
 from ..world.patches import patched

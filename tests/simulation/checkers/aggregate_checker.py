@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TypeAlias
 from model import filters
 
 from ringhold import Aggregate
-from ringhold.api._internal.aggregates.notation import NamedAggregation
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
+from ringhold.core.language.aggregates.notation import NamedAggregation
 
 from .index_ledger import GROUPS, KEYS, Ledger
 from .index_model import object_in

@@ -19,10 +19,10 @@ from typing import Any
 
 from ringhold.api.backup.snapshots import records_in_page
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse, ReadInstantResponse
-from ringhold.node.statemachine import journals
-from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.keyspace import row_key
+from ringhold.node.state.statemachine import journals
+from ringhold.node.state.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.keyspace import row_key
 
 from ..world import seams
 from ..world.patches import patched

@@ -10,8 +10,8 @@ from itertools import combinations
 from math import inf
 from typing import Any
 
-from ringhold.node.statemachine.catalog import BUILDING, READY
-from ringhold.node.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.catalog import BUILDING, READY
+from ringhold.node.state.statemachine.encoding import decode_row
 
 from .history import Entry
 from .index_ledger import group_of

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.storage.engine import Engine
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 

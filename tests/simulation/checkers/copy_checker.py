@@ -10,11 +10,11 @@ from typing import Any
 from support.memory_engine import MemoryEngine
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
-from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
-from ringhold.node.storage.keyspace import GROUP_KINDS, Kind, kind_range
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.installer import SnapshotInstaller
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.cluster.snapshots.source import ServedTransfer, SnapshotSource
+from ringhold.node.state.storage.keyspace import GROUP_KINDS, Kind, kind_range
 
 from ..world import seams
 from ..world.patches import patched

@@ -14,9 +14,9 @@ from typing import NamedTuple
 from model import filters
 
 from ringhold import Match
-from ringhold.node.statemachine.catalog import DROPPED, DROPPING, NAME_TAKEN, READY, load_catalog
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.engine import Engine
+from ringhold.node.state.statemachine.catalog import DROPPED, DROPPING, NAME_TAKEN, READY, load_catalog
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage.engine import Engine
 
 from .history import Pair
 from .index_ledger import (

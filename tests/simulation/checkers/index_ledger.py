@@ -25,7 +25,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
-from ringhold.node.statemachine.catalog import (
+from ringhold.node.state.statemachine.catalog import (
     DERIVING,
     DROPPED,
     DROPPING,
@@ -35,9 +35,9 @@ from ringhold.node.statemachine.catalog import (
     READY,
     load_catalog,
 )
-from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, decode_row, value_of
-from ringhold.node.statemachine.operations import RESTORE
-from ringhold.node.statemachine.stored_names import public_name, stored_name
+from ringhold.node.state.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, decode_row, value_of
+from ringhold.node.state.statemachine.operations import RESTORE
+from ringhold.node.state.statemachine.stored_names import public_name, stored_name
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

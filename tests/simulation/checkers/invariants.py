@@ -22,19 +22,19 @@ from xxhash import xxh3_64_intdigest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftFrame
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import GONE, VOTE_RESPONSE
-from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
-from ringhold.node.raft.replica import LeaderState, Replica
-from ringhold.node.raft.states import Ready, StalenessBound, Writes
-from ringhold.node.raft.support import DRIFT_MAX
-from ringhold.node.replication.replicas import ReplicaSet
-from ringhold.node.replication.replication import Replication
-from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import ParsedCommand
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.transactions import Transactions
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.cluster.replication.replication import Replication
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import GONE, VOTE_RESPONSE
+from ringhold.node.state.raft.progress import ENTRIES_PER_MESSAGE_MAX
+from ringhold.node.state.raft.replica import LeaderState, Replica
+from ringhold.node.state.raft.states import Ready, StalenessBound, Writes
+from ringhold.node.state.raft.support import DRIFT_MAX
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import ParsedCommand
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.transactions import Transactions
 from ringhold.ring.topology import Topology
 
 from ..world import seams

@@ -6,12 +6,12 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from ringhold.node.peers.exchange import RequestLost, RequestNotSent
-from ringhold.node.query.execution.scatter_gather import PageQuestion
-from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
-from ringhold.node.router.retries import Attempts
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.encoding import Verdict
+from ringhold.node.cluster.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.cluster.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.requests.query.execution.scatter_gather import PageQuestion
+from ringhold.node.requests.router.retries import Attempts
+from ringhold.node.state.statemachine.dedupe import DedupeTable
+from ringhold.node.state.statemachine.encoding import Verdict
 
 from ..world import seams
 from ..world.machines import PARTITIONS

@@ -3,13 +3,13 @@
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from ringhold.node.raft.log import Log
-from ringhold.node.raft.read_index import ReadIndexRounds
-from ringhold.node.raft.replica import LeaderState, Replica
-from ringhold.node.raft.states import Ready, ReplicaRole
-from ringhold.node.raft.support import Support, SupportFor
-from ringhold.node.replication.leader_transfer import LeaderTransfers
-from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.cluster.replication.leader_transfer import LeaderTransfers
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.state.raft.log import Log
+from ringhold.node.state.raft.read_index import ReadIndexRounds
+from ringhold.node.state.raft.replica import LeaderState, Replica
+from ringhold.node.state.raft.states import Ready, ReplicaRole
+from ringhold.node.state.raft.support import Support, SupportFor
 
 from ..world import seams
 from ..world.patches import CountPath, Probe, Replace

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from ringhold.node.rebalance.placements import PlacementService
-from ringhold.node.rebalance.replica_gc import ReplicaGarbageCollector
-from ringhold.node.replication.membership_change import MembershipChangeRefused, MembershipChanges
+from ringhold.node.cluster.replication.membership_change import MembershipChangeRefused, MembershipChanges
+from ringhold.node.control.rebalance.placements import PlacementService
+from ringhold.node.control.rebalance.replica_gc import ReplicaGarbageCollector
 
 from ..world import seams
 from ..world.patches import CountPath, Probe, Replace

@@ -5,7 +5,7 @@ Every method returns the violation, or None. The properties are those of Raft (O
 
 from typing import NamedTuple
 
-from ringhold.node.raft.configuration import Configuration
+from ringhold.node.state.raft.configuration import Configuration
 
 
 class ElectionSafety:

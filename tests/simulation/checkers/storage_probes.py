@@ -3,14 +3,14 @@
 from collections.abc import Sequence
 from typing import Any
 
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.replica import Replica
-from ringhold.node.replication.replicas import ReplicaSet
-from ringhold.node.snapshots.brake import Brake
-from ringhold.node.snapshots.changed_keys import ChangedKeys
-from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.snapshots.source import ServedTransfer, SnapshotSource
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.cluster.snapshots.brake import Brake
+from ringhold.node.cluster.snapshots.changed_keys import ChangedKeys
+from ringhold.node.cluster.snapshots.installer import SnapshotInstaller
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.cluster.snapshots.source import ServedTransfer, SnapshotSource
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.replica import Replica
 
 from ..world import seams
 from ..world.patches import CountPath, Probe, Replace

@@ -4,15 +4,15 @@ import json
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_values import split_fields
-from ringhold.api._internal.values.paths import path_text
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.query.planning.index_choice import own_path
-from ringhold.node.statemachine.catalog import READY, load_copy
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
-from ringhold.node.statemachine.encoding import (
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_values import split_fields
+from ringhold.core.language.values.paths import path_text
+from ringhold.node.requests.query.planning.index_choice import own_path
+from ringhold.node.state.statemachine.catalog import READY, load_copy
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.dedupe import SHARES_MINUTE, decode_share
+from ringhold.node.state.statemachine.encoding import (
     DERIVED,
     ROW_HEAD_BYTES,
     IndexEntry,
@@ -21,11 +21,11 @@ from ringhold.node.statemachine.encoding import (
     decode_row,
     encode_content,
 )
-from ringhold.node.statemachine.operations import split_owner
-from ringhold.node.statemachine.records import record_bytes
-from ringhold.node.storage.checksums import HEADER_BYTES, verify_checksum
-from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.keyspace import (
+from ringhold.node.state.statemachine.operations import split_owner
+from ringhold.node.state.statemachine.records import record_bytes
+from ringhold.node.state.storage.checksums import HEADER_BYTES, verify_checksum
+from ringhold.node.state.storage.engine import Engine
+from ringhold.node.state.storage.keyspace import (
     GROUP_KINDS,
     Kind,
     dedupe_key,
@@ -34,7 +34,7 @@ from ringhold.node.storage.keyspace import (
     kind_range,
     split_row_key,
 )
-from ringhold.node.storage.replica_records import GONE, load_replica_record
+from ringhold.node.state.storage.replica_records import GONE, load_replica_record
 
 SCAN_MAX = 1_000_000
 

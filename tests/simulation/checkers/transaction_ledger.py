@@ -12,12 +12,12 @@ from math import inf
 from typing import Any
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupCatalog, LocalIndex
-from ringhold.node.statemachine.catalog import MAINTAINED, READY
-from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row
-from ringhold.node.statemachine.stored_names import stored_name
-from ringhold.node.storage.checksums import decode_message, verify_checksum
-from ringhold.node.storage.keyspace import Kind, catalog_key, escape, prefix, row_key
-from ringhold.node.transactions.claims import group_of_claim
+from ringhold.node.requests.transactions.claims import group_of_claim
+from ringhold.node.state.statemachine.catalog import MAINTAINED, READY
+from ringhold.node.state.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row
+from ringhold.node.state.statemachine.stored_names import stored_name
+from ringhold.node.state.storage.checksums import decode_message, verify_checksum
+from ringhold.node.state.storage.keyspace import Kind, catalog_key, escape, prefix, row_key
 
 from ..world import seams
 from ..world.machines import PARTITIONS

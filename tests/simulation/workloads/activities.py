@@ -13,23 +13,23 @@ from dataclasses import replace
 from math import inf
 from typing import Any, ClassVar
 
-from ringhold.api._internal.wire import changes as change_checks
 from ringhold.api.errors import Conflict
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
-from ringhold.node.purge import partition_tasks
-from ringhold.node.rebalance import healing_rules
-from ringhold.node.replication import disk_health
-from ringhold.node.statemachine import history
-from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY, load_catalog
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.keyspace import Kind
-from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
-from ringhold.node.watch import local_history
+from ringhold.core.wire import changes as change_checks
+from ringhold.node.cluster.replication import disk_health
+from ringhold.node.control.purge import partition_tasks
+from ringhold.node.control.rebalance import healing_rules
+from ringhold.node.requests.watch import local_history
+from ringhold.node.state.statemachine import history
+from ringhold.node.state.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY, load_catalog
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.engine import Engine
+from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring import topology as topology_rules
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState, group_of_partition, partition_of_group
 

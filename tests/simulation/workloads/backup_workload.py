@@ -6,12 +6,12 @@ from typing import Any, NamedTuple, TypeAlias
 
 from google.protobuf.message import Message
 
-from ringhold.api._internal.restore_positions import RestorePosition, position_key
 from ringhold.api.client.operations import Delete, Set, Touch
 from ringhold.api.errors import ConditionNotMet, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import StatusRequest
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
+from ringhold.core.wire.restore_positions import RestorePosition, position_key
 
 from ..checkers.backup_ledger import INDEXED, BackupLedger, backed_up_in
 from ..world.machines import PARTITIONS

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from itertools import count
 
 from ringhold import Delete, Set
-from ringhold.api._internal.wire.read_tokens import decode_read_token
+from ringhold.core.wire.read_tokens import decode_read_token
 
 from ..checkers.index_ledger import group_of
 from .booking_workload import Concierge, Guest, Rooms, key_in

@@ -12,10 +12,10 @@ from typing import Any
 from ringhold import Delete
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexCommand
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX_STATE_READY
-from ringhold.node.replication.pending import Applied, keys_locked
-from ringhold.node.replication.proposals import BUILD_ID_PREFIX
-from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.cluster.replication.pending import Applied, keys_locked
+from ringhold.node.cluster.replication.proposals import BUILD_ID_PREFIX
+from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
 
 from ..checkers.badge_ledger import BADGES, BADGES_PER_SHARD
 from ..checkers.index_ledger import GROUPS, group_of

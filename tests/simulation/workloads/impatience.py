@@ -10,9 +10,9 @@ from typing import Any
 
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import Command
-from ringhold.node.statemachine.steps import ATTEMPT_BYTES
+from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
+from ringhold.node.state.statemachine.operations import Command
+from ringhold.node.state.statemachine.steps import ATTEMPT_BYTES
 
 from ..checkers.transaction_ledger import TransactionLedger
 from ..world import seams

@@ -9,7 +9,7 @@ from ringhold.api.backup.continuous.following import witnessed_since
 from ringhold.api.client.operations import Delete
 from ringhold.api.errors import InDoubt, ReadOnly, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.encoding import StoredRecord
 
 from ..checkers.backup_ledger import BackupLedger, live_at, stored_in
 from ..world.machines import PARTITIONS

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from ringhold.node.runtime.garbage_collector import collect_rarely
+from ringhold.node.base.runtime.garbage_collector import collect_rarely
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ..world.health import underreplicated_group

@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from ringhold.api.errors import RingholdError
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.storage.keyspace import Kind
 
 from ..world import disk_nemesis, seams
 from ..world.patches import patched

@@ -12,8 +12,8 @@ from functools import partial
 from typing import Any
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.raft.replica import Replica
-from ringhold.node.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.state.raft.replica import Replica
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 from ..world import seams

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.keyspace import history_key, log_key
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage.keyspace import history_key, log_key
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ..world.simulator import Simulator

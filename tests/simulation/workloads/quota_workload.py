@@ -9,12 +9,12 @@ from collections.abc import Iterator
 
 from ringhold.api.client._core.usage import count_request, quota_request
 from ringhold.api.errors import Reason
-from ringhold.node.own_records.saved_usage import load_usage_counters
-from ringhold.node.replication.usage_counters import UsageCounters
-from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, split_expiry, split_indexes, value_of
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import Reader
-from ringhold.node.storage.keyspace import PREFIX_BYTES, keys_with_prefix, row_ranges
+from ringhold.node.cluster.replication.usage_counters import UsageCounters
+from ringhold.node.state.own_records.saved_usage import load_usage_counters
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES, split_expiry, split_indexes, value_of
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import Reader
+from ringhold.node.state.storage.keyspace import PREFIX_BYTES, keys_with_prefix, row_ranges
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ..checkers.index_ledger import KEYS

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
 
 from ..checkers.history import Mutation
 from ..world.health import leader_of

@@ -6,7 +6,7 @@ from math import inf
 from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.rebalance.rebalancer import REQUEST_S_MAX
+from ringhold.node.control.rebalance.rebalancer import REQUEST_S_MAX
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ..world.health import leader_of

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from math import inf
 
-from ringhold.node.snapshots import brake, chunks
+from ringhold.node.cluster.snapshots import brake, chunks
 
 from ..checkers.copy_checker import shared_rows
 from ..checkers.index_ledger import GROUPS

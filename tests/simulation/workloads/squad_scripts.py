@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from ringhold import Touch
-from ringhold.api._internal.wire.read_tokens import decode_read_token
-from ringhold.node.transactions import observers
+from ringhold.core.wire.read_tokens import decode_read_token
+from ringhold.node.requests.transactions import observers
 
 from ..checkers.index_ledger import group_of
 from ..world import seams

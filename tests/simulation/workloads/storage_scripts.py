@@ -2,7 +2,7 @@
 
 import asyncio
 
-from ringhold.node.storage import keyspace
+from ringhold.node.state.storage import keyspace
 
 from ..world.loop import holds_within
 from ..world.machines import Machine

@@ -12,28 +12,28 @@ from itertools import accumulate, count
 from types import ModuleType
 from typing import Any, NamedTuple, Self, TypeAlias
 
-from ringhold.api._internal.documents import json_texts
-from ringhold.api._internal.wire import commands
 from ringhold.api.client._core import long_batch
 from ringhold.api.limits import Limits
-from ringhold.node.backups import restoring
-from ringhold.node.gateway import batches, gateway
-from ringhold.node.gateway import leader_service as service
-from ringhold.node.gateway.bulk import key_pages
-from ringhold.node.indexes import bulk_claims
-from ringhold.node.peers import links
-from ringhold.node.query import large_queries
-from ringhold.node.query.execution import counts
-from ringhold.node.query.leader import kept_views, large_reads, local_query, sorting
-from ringhold.node.reading import aggregates, continued_counts, filtered_queries
-from ringhold.node.replication import expiry, lock_queues, outcome_sweeper
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.router import anchors, ordered_commands, router
-from ringhold.node.runtime import slices
-from ringhold.node.snapshots import brake, changed_keys, installer, table_walk
-from ringhold.node.snapshots import live_transfer as live_copy
-from ringhold.node.statemachine import journals, parts, patch_results
-from ringhold.node.transactions import claiming_writes, claims, coordinator, resolver, shared_claims, submitter
+from ringhold.core.language.documents import json_texts
+from ringhold.core.wire import commands
+from ringhold.node.base.runtime import slices
+from ringhold.node.cluster.peers import links
+from ringhold.node.cluster.replication import expiry, lock_queues, outcome_sweeper
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.snapshots import brake, changed_keys, installer, table_walk
+from ringhold.node.cluster.snapshots import live_transfer as live_copy
+from ringhold.node.control.backups import restoring
+from ringhold.node.control.indexes import bulk_claims
+from ringhold.node.requests import leader_service as service
+from ringhold.node.requests.gateway import batches, gateway, submitter
+from ringhold.node.requests.gateway.bulk import key_pages
+from ringhold.node.requests.query import large_queries
+from ringhold.node.requests.query.execution import counts
+from ringhold.node.requests.query.leader import kept_views, large_reads, local_query, sorting
+from ringhold.node.requests.router import anchors, ordered_commands, router
+from ringhold.node.requests.transactions import claiming_writes, claims, coordinator, resolver, shared_claims
+from ringhold.node.state.reading import aggregates, continued_counts, filtered_queries
+from ringhold.node.state.statemachine import journals, parts, patch_results
 
 from ..world import machines, seams
 from ..world.patches import Replace, patched

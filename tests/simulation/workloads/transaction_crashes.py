@@ -11,12 +11,12 @@ from itertools import count, islice
 from typing import Any, NamedTuple
 
 from ringhold import Compare, Delete, RingholdError, Set
-from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest, TransactRequest
-from ringhold.node.statemachine.operations import parse_command
-from ringhold.node.storage.keyspace import escape
-from ringhold.node.transactions.claims import group_of_claim
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
+from ringhold.node.requests.transactions.claims import group_of_claim
+from ringhold.node.state.statemachine.operations import parse_command
+from ringhold.node.state.storage.keyspace import escape
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ..checkers.index_ledger import GROUPS, group_of

@@ -10,12 +10,12 @@ from math import inf
 from typing import Any, TypeAlias
 
 from ringhold import Increment, Patch, Set
-from ringhold.api._internal.wire.claims import key_of_claim
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import DuplicateValue, Reason
-from ringhold.node.statemachine.operations import Command
-from ringhold.node.storage.keyspace import escape
+from ringhold.core.wire.claims import key_of_claim
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.node.state.statemachine.operations import Command
+from ringhold.node.state.storage.keyspace import escape
 
 from ..checkers.index_ledger import group_of
 from ..checkers.transaction_ledger import USERS, TransactionLedger

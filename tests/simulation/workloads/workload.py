@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from ringhold.api._internal.wire import commands
 from ringhold.api.client._async.flow import run_in_flow
 from ringhold.api.client._async.watchdog import AsyncWatchdog
 from ringhold.api.client._core.calls import (
@@ -35,7 +34,8 @@ from ringhold.api.client.results import Match, Record, Resolution
 from ringhold.api.client.results import RequestOutcome as Resolved
 from ringhold.api.errors import Incomplete, InDoubt, KeyNotFound, Overloaded, ReadOnly, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.storage.keyspace import split_pair
+from ringhold.core.wire import commands
+from ringhold.node.state.storage.keyspace import split_pair
 from ringhold.ring.hashing import partition_of
 
 from ..checkers.history import Completion, Entry, History, Mutation, Page, PageMatch, Pair, Query, Read, StaleRead

@@ -13,15 +13,15 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ringhold.api._internal.keys import prefix_end
-from ringhold.node.membership.identity_conflict import GenerationTooLow, IdentityConflict
+from ringhold.core.language.keys import prefix_end
+from ringhold.node.cluster.membership.identity_conflict import GenerationTooLow, IdentityConflict
 from ringhold.node.node import RunningNode
-from ringhold.node.own_records.known_members import load_known_members
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.engine import Row
-from ringhold.node.storage.keyspace import Bounds, Kind, kind_range, node_key, split_log_key
+from ringhold.node.state.own_records.known_members import load_known_members
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.engine import Row
+from ringhold.node.state.storage.keyspace import Bounds, Kind, kind_range, node_key, split_log_key
 
 from .health import underreplicated_group, why_unhealthy
 from .loop import holds_within

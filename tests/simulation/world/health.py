@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from ringhold.node.raft.replica import Replica
-from ringhold.node.storage.replica_records import HEALTHY
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.storage.replica_records import HEALTHY
 from ringhold.ring.topology import Topology
 
 from .machines import Machine

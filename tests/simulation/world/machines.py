@@ -16,21 +16,26 @@ from support.memory_tables import MemoryTables
 
 from ringhold.api.limits import Limits
 from ringhold.gossip.config import local
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.membership.identity_conflict import IdentityConflict
+from ringhold.node.cluster.peers.dial_log import DialLog
+from ringhold.node.cluster.peers.incarnations import Incarnations
+from ringhold.node.cluster.peers.transport import Transport
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.context import NodeSettings
-from ringhold.node.datadir.verification import EngineLoss, find_engine_loss, read_salvageable, stage_accepted_position
-from ringhold.node.membership.identity_conflict import IdentityConflict
 from ringhold.node.node import NodeParts, RunningNode
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.peers.dial_log import DialLog
-from ringhold.node.peers.incarnations import Incarnations
-from ringhold.node.peers.transport import Transport
-from ringhold.node.raft.states import LogBounds
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
-from ringhold.node.storage.synced_position import EnginePosition, PositionLost, StoredPosition, new_engine_id
+from ringhold.node.state.datadir.verification import (
+    EngineLoss,
+    find_engine_loss,
+    read_salvageable,
+    stage_accepted_position,
+)
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.raft.states import LogBounds
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.sequenced import POSITION_KEY, SequencedEngine
+from ringhold.node.state.storage.synced_position import EnginePosition, PositionLost, StoredPosition, new_engine_id
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -212,7 +217,7 @@ class Machine:
             return lost
 
     def _replace_engine(self, loss: EngineLoss) -> None:
-        """Replace an unusable engine, as `EngineOpener` does (node/datadir/verification.py)."""
+        """Replace an unusable engine, as `EngineOpener` does (node/state/datadir/verification.py)."""
         self._record(f"lost its engine: {loss.reason}")
         self.environment.trace.count("engine rebuilt")
         if loss.batches_lost is not None and self.engine.get(POSITION_KEY) is not None:

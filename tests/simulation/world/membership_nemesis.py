@@ -11,7 +11,7 @@ from typing import Any
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.state.storage.engine import EngineFailed
 from ringhold.ring.topology import NodeState, Topology
 
 from .health import leader_of

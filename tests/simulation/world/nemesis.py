@@ -10,7 +10,7 @@ from typing import Any
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.engine import EngineFailed, EngineFull
+from ringhold.node.state.storage.engine import EngineFailed, EngineFull
 
 from .clocks import SimulatedClock, random_rate
 from .disk_nemesis import DiskNemesis

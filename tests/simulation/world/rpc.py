@@ -19,7 +19,6 @@ from google.protobuf.message import Message
 from google.rpc.status_pb2 import Status
 from xxhash import xxh3_64_hexdigest
 
-from ringhold.api._internal.wire.status import from_status, to_status
 from ringhold.api.client._async.watchdog import AsyncWatchdog
 from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived, SendRequest
 from ringhold.api.client._core.config import ATTEMPT_TIMEOUT_S, ClientConfig
@@ -38,10 +37,12 @@ from ringhold.api.proto.ringhold.v1 import (
     turns_pb2,
     usage_pb2,
 )
+from ringhold.core.wire.status import from_status, to_status
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
 from ringhold.node.node import RunningNode
+from ringhold.node.requests.watch.streams import WatchStream
 from ringhold.node.server import methods
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
@@ -49,7 +50,6 @@ from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.dispatcher import Dispatcher
 from ringhold.node.server.distributed_storage_engine import SimpleService
-from ringhold.node.watch.streams import WatchStream
 from ringhold.ring.topology import NO_ACCESS_RULES
 
 from .loop import Process
@@ -389,7 +389,7 @@ class ClientNetwork:
         self._probes: set[asyncio.Future[None]] = set()
 
     async def call(self, address: str, request: Any, timeout_s: float) -> Any:
-        """The response to a request. Raises the same errors as api/_internal/wire/status.py makes of a gRPC error."""
+        """The response to a request. Raises the same errors as core/wire/status.py makes of a gRPC error."""
         method = PING_METHOD if isinstance(request, Empty) else METHODS[type(request)]
         response = await self._exchange(address, method.path.rpartition("/")[2], request.SerializeToString(), timeout_s)
         return method.response.FromString(response)

@@ -12,7 +12,7 @@ from typing import Any
 
 from ringhold import Set
 from ringhold.api.errors import RingholdError
-from ringhold.node.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.installation import Installation
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

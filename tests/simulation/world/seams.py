@@ -13,98 +13,98 @@ from typing import Any
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.api._internal.wire import merge, page_token
-from ringhold.api._internal.wire.merge import merge_page
 from ringhold.api.client._core import page_calls, watch_stream
 from ringhold.api.client._core.read_sets import ReadSet
 from ringhold.api.client._core.routing import Routing
-from ringhold.node.admin.stop_cost import Peer
-from ringhold.node.admin.stop_guard import StopGuard
-from ringhold.node.backups import pages
-from ringhold.node.backups.leader import BackupLeader
-from ringhold.node.datadir import verification
-from ringhold.node.gateway.bulk import key_pages
-from ringhold.node.gateway.bulk.delete_range import RangeDeletes
-from ringhold.node.gateway.bulk.first_notes import Notes
-from ringhold.node.gateway.bulk.patch_first import FirstPatches
-from ringhold.node.indexes import build_pace, builder
-from ringhold.node.indexes.claim_collector import ClaimCollector
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.peers import links
-from ringhold.node.peers.incarnations import Incarnations
-from ringhold.node.query.execution import index_pages, scatter_gather
-from ringhold.node.query.execution.scatter_gather import PageQuestion
-from ringhold.node.query.leader import local_query
-from ringhold.node.query.leader.local_query import LocalQueries
-from ringhold.node.query.leader.passes import Passes
-from ringhold.node.raft import log
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.log import Log
-from ringhold.node.raft.read_index import ReadIndexRounds
-from ringhold.node.raft.replica import Replica
-from ringhold.node.raft.support import Support, SupportFor
-from ringhold.node.reading import queries
-from ringhold.node.reading.assumed_indexes import check_assumed
-from ringhold.node.rebalance import rebalancer, steps
-from ringhold.node.rebalance.node_admission import NodeAdmission
-from ringhold.node.rebalance.placements import PlacementService
-from ringhold.node.rebalance.rebalancer import CollectedPlacements, Rebalancer
-from ringhold.node.rebalance.replica_gc import ReplicaGarbageCollector
-from ringhold.node.rebalance.topology_changes import TopologyChanges
-from ringhold.node.replication import groups, raft_storage, replicas, write_loop
-from ringhold.node.replication.expiry import RecordExpiry
-from ringhold.node.replication.groups import Groups
-from ringhold.node.replication.holds import Holds
-from ringhold.node.replication.leader_transfer import LeaderTransfers
-from ringhold.node.replication.membership_change import MembershipChanges
-from ringhold.node.replication.proposals import Proposals
-from ringhold.node.replication.raft_storage import load_replica, put_writes
-from ringhold.node.replication.replica_sizes import SizeSample
-from ringhold.node.replication.replicas import ReplicaSet
-from ringhold.node.replication.replication import Replication
-from ringhold.node.replication.spread import Spread
-from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.router import ordered_commands
-from ringhold.node.router.leader_cache import LeaderCache
-from ringhold.node.router.retries import Attempts, RetryPolicy
-from ringhold.node.router.router import Router
-from ringhold.node.runtime.slices import Slice
-from ringhold.node.scrub import record_checks, scrubber
-from ringhold.node.snapshots import chunks
-from ringhold.node.snapshots.brake import Brake
-from ringhold.node.snapshots.changed_keys import ChangedKeys
-from ringhold.node.snapshots.chunks import SnapshotRows
-from ringhold.node.snapshots.installer import SnapshotInstaller
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, records
-from ringhold.node.statemachine.branches import Branches
-from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.statemachine.evaluation import to_plain_operation
-from ringhold.node.statemachine.expiry import ExpiryIndex, ReadTime
-from ringhold.node.statemachine.history import History
-from ringhold.node.statemachine.locks import Locks
-from ringhold.node.statemachine.operations import Condition
-from ringhold.node.statemachine.parts import Part, Parts
-from ringhold.node.statemachine.range_checks import RangeChecks
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.rehearsal import UniqueCheck
-from ringhold.node.statemachine.transactions import Transactions
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.range_deletion import delete_ranges
-from ringhold.node.storage.sequenced import SequencedEngine
-from ringhold.node.transactions import attempts, local_claims
-from ringhold.node.transactions.claims import AttemptClaims
-from ringhold.node.transactions.coordinator import Coordinator
-from ringhold.node.transactions.local_claims import LocalClaims
-from ringhold.node.transactions.observers import Observers
-from ringhold.node.transactions.shared_claims import SharedClaims
-from ringhold.node.transactions.validation import Validation
-from ringhold.node.watch import positions
-from ringhold.node.watch.positions import Positions
-from ringhold.node.watch.watcher_turns import WatcherTurns
+from ringhold.core.wire import merge, page_token
+from ringhold.core.wire.merge import merge_page
+from ringhold.node.base.runtime.slices import Slice
+from ringhold.node.cluster.peers import links
+from ringhold.node.cluster.peers.incarnations import Incarnations
+from ringhold.node.cluster.replication import groups, raft_storage, replicas, write_loop
+from ringhold.node.cluster.replication.expiry import RecordExpiry
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.holds import Holds
+from ringhold.node.cluster.replication.leader_transfer import LeaderTransfers
+from ringhold.node.cluster.replication.membership_change import MembershipChanges
+from ringhold.node.cluster.replication.proposals import Proposals
+from ringhold.node.cluster.replication.raft_storage import load_replica, put_writes
+from ringhold.node.cluster.replication.replica_sizes import SizeSample
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.cluster.replication.replication import Replication
+from ringhold.node.cluster.replication.spread import Spread
+from ringhold.node.cluster.replication.write_loop import WriteLoop
+from ringhold.node.cluster.scrub import record_checks, scrubber
+from ringhold.node.cluster.snapshots import chunks
+from ringhold.node.cluster.snapshots.brake import Brake
+from ringhold.node.cluster.snapshots.changed_keys import ChangedKeys
+from ringhold.node.cluster.snapshots.chunks import SnapshotRows
+from ringhold.node.cluster.snapshots.installer import SnapshotInstaller
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.cluster.snapshots.source import SnapshotSource
+from ringhold.node.control.admin.stop_cost import Peer
+from ringhold.node.control.admin.stop_guard import StopGuard
+from ringhold.node.control.backups import pages
+from ringhold.node.control.backups.leader import BackupLeader
+from ringhold.node.control.indexes import build_pace, builder
+from ringhold.node.control.indexes.claim_collector import ClaimCollector
+from ringhold.node.control.rebalance import rebalancer, steps
+from ringhold.node.control.rebalance.node_admission import NodeAdmission
+from ringhold.node.control.rebalance.placements import PlacementService
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements, Rebalancer
+from ringhold.node.control.rebalance.replica_gc import ReplicaGarbageCollector
+from ringhold.node.control.rebalance.topology_changes import TopologyChanges
+from ringhold.node.requests.gateway.bulk import key_pages
+from ringhold.node.requests.gateway.bulk.delete_range import RangeDeletes
+from ringhold.node.requests.gateway.bulk.first_notes import Notes
+from ringhold.node.requests.gateway.bulk.patch_first import FirstPatches
+from ringhold.node.requests.query.execution import index_pages, scatter_gather
+from ringhold.node.requests.query.execution.scatter_gather import PageQuestion
+from ringhold.node.requests.query.leader import local_query
+from ringhold.node.requests.query.leader.local_query import LocalQueries
+from ringhold.node.requests.query.leader.passes import Passes
+from ringhold.node.requests.router import ordered_commands
+from ringhold.node.requests.router.leader_cache import LeaderCache
+from ringhold.node.requests.router.retries import Attempts, RetryPolicy
+from ringhold.node.requests.router.router import Router
+from ringhold.node.requests.transactions import attempts, local_claims
+from ringhold.node.requests.transactions.claims import AttemptClaims
+from ringhold.node.requests.transactions.coordinator import Coordinator
+from ringhold.node.requests.transactions.local_claims import LocalClaims
+from ringhold.node.requests.transactions.observers import Observers
+from ringhold.node.requests.transactions.shared_claims import SharedClaims
+from ringhold.node.requests.transactions.validation import Validation
+from ringhold.node.requests.watch import positions
+from ringhold.node.requests.watch.positions import Positions
+from ringhold.node.requests.watch.watcher_turns import WatcherTurns
+from ringhold.node.state.datadir import verification
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.raft import log
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.log import Log
+from ringhold.node.state.raft.read_index import ReadIndexRounds
+from ringhold.node.state.raft.replica import Replica
+from ringhold.node.state.raft.support import Support, SupportFor
+from ringhold.node.state.reading import queries
+from ringhold.node.state.reading.assumed_indexes import check_assumed
+from ringhold.node.state.statemachine import branches, history, instants, journals, operations, patches, records
+from ringhold.node.state.statemachine.branches import Branches
+from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
+from ringhold.node.state.statemachine.dedupe import DedupeTable
+from ringhold.node.state.statemachine.evaluation import to_plain_operation
+from ringhold.node.state.statemachine.expiry import ExpiryIndex, ReadTime
+from ringhold.node.state.statemachine.history import History
+from ringhold.node.state.statemachine.locks import Locks
+from ringhold.node.state.statemachine.operations import Condition
+from ringhold.node.state.statemachine.parts import Part, Parts
+from ringhold.node.state.statemachine.range_checks import RangeChecks
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.rehearsal import UniqueCheck
+from ringhold.node.state.statemachine.transactions import Transactions
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.range_deletion import delete_ranges
+from ringhold.node.state.storage.sequenced import SequencedEngine
 from ringhold.ring.changes import complete_moves
 
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from support.fake_device import FakeDevice
 
-from ringhold.node.datadir.disk_space import DiskSpace
+from ringhold.node.state.datadir.disk_space import DiskSpace
 
 from .machines import DISK_RESERVE_BYTES, Machine
 

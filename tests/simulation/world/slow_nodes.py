@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
-from ringhold.node.peers.exchange import Respond
+from ringhold.node.cluster.peers.exchange import Respond
 
 from .machines import Machine
 

@@ -1,7 +1,7 @@
 """Simulated snapshot streams. Chunks arrive late but in order, and the stream can break at any of them.
 
-Each stream has its own connection, as in node/peers/grpc_snapshots.py. Flow control limits the chunks in transit. A
-partition delays chunks until it heals or the keepalive closes the connection.
+Each stream has its own connection, as in node/cluster/peers/grpc_snapshots.py. Flow control limits the chunks in
+transit. A partition delays chunks until it heals or the keepalive closes the connection.
 """
 
 import asyncio
@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeAlias
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
-from ringhold.node.peers.transport import SessionEnded, SnapshotRefused
+from ringhold.node.cluster.peers.transport import SessionEnded, SnapshotRefused
 
 from .bandwidth import Flow
 from .network import KEEPALIVE_S, Channel, Network

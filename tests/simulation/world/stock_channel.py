@@ -13,10 +13,10 @@ from typing import Any
 import msgspec
 from google.rpc.status_pb2 import Status
 
-from ringhold.api._internal.wire.commands import REQUEST_ID_KEY
-from ringhold.api._internal.wire.status import from_status
 from ringhold.api.errors import Code, InDoubt, RingholdError, error_for
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
+from ringhold.core.wire.commands import REQUEST_ID_KEY
+from ringhold.core.wire.status import from_status
 from ringhold.node.server.methods import SIMPLE
 from ringhold.node.server.repeated_calls import PREVIOUS_ATTEMPTS_KEY
 

@@ -1,9 +1,9 @@
 """The simulated `Transport` between nodes. Frames are serialised, arrive in order, and may be late or lost.
 
 A lost frame ends its session. A partition delays frames, as TCP does, until it heals or the keepalive closes the
-session. Dialling, checking the hello and redialling follow node/peers/network_transport.py. Requests and Raft messages
-have separate, independent sessions. Heartbeats have no session: each may be lost, delayed, reordered or duplicated, as
-their contract allows.
+session. Dialling, checking the hello and redialling follow node/cluster/peers/network_transport.py. Requests and Raft
+messages have separate, independent sessions. Heartbeats have no session: each may be lost, delayed, reordered or
+duplicated, as their contract allows.
 """
 
 import asyncio
@@ -16,8 +16,9 @@ from typing import Any, TypeAlias
 from xxhash import xxh3_64_hexdigest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
-from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
-from ringhold.node.peers.transport import (
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
+from ringhold.node.cluster.peers.transport import (
     Chunks,
     PeerAddress,
     PeerHandlers,
@@ -27,7 +28,6 @@ from ringhold.node.peers.transport import (
     SnapshotServer,
     Unreachable,
 )
-from ringhold.node.runtime.supervisor import Supervisor
 
 from .bandwidth import Flow
 from .loop import Process
@@ -120,7 +120,7 @@ FRAMES: Mapping[Channel, type[Frame] | type[RaftFrame]] = {Channel.REQUESTS: Fra
 
 
 class Session:
-    """One end of a connection. The contract is on `ringhold.node.peers.transport.Session`."""
+    """One end of a connection. The contract is on `ringhold.node.cluster.peers.transport.Session`."""
 
     def __init__(self, connection: Connection, transport: "SimulatedTransport", peer: "SimulatedTransport") -> None:
         self.transport = transport
@@ -246,7 +246,7 @@ class Session:
 
 
 class SimulatedTransport:
-    """One node's sessions. The contract is on `ringhold.node.peers.transport.Transport`."""
+    """One node's sessions. The contract is on `ringhold.node.cluster.peers.transport.Transport`."""
 
     handlers: Mapping[Channel, SessionHandler[Any]]
     raft: RaftHandler

@@ -19,10 +19,10 @@ from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ResolveRequest
-from ringhold.node.gateway.gateway import Gateway
-from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import CONDITIONAL, LEADER_KINDS, LIMIT_HISTORY, parse_command
-from ringhold.node.statemachine.topology import decode_change
+from ringhold.node.requests.gateway.gateway import Gateway
+from ringhold.node.state.statemachine.catalog import INDEX_COMMAND, parse_index_command
+from ringhold.node.state.statemachine.operations import CONDITIONAL, LEADER_KINDS, LIMIT_HISTORY, parse_command
+from ringhold.node.state.statemachine.topology import decode_change
 from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN, SYSTEM_GROUP, NodeState
 

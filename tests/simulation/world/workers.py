@@ -13,7 +13,7 @@ from itertools import islice
 from types import TracebackType
 from typing import Self, TypeVar
 
-from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_existing_objects
+from ringhold.node.base.runtime.garbage_collector import collect_rarely, freeze_existing_objects
 
 from ..bugs.planted_bugs import ALL_BUGS
 from ..bugs.searches import search_for

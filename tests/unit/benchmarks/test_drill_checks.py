@@ -13,7 +13,7 @@ from benchmarks.copies.records import FIELDS, SMALL_BYTES, Dataset, key_of, orde
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.servers import Server
 from ringhold import Match, Record
-from ringhold.api._internal.indexes.index_values import encode_index_value
+from ringhold.core.language.indexes.index_values import encode_index_value
 
 RIGHT = [(0, 0), (1, 1), (2, 2)]
 """Numbers and revisions. Record 3 is deleted, and the write that would give record 2 its revision 3 has failed."""

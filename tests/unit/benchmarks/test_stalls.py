@@ -8,8 +8,8 @@ import pytest
 
 from benchmarks import timed_node
 from benchmarks.heavy_requests import LIMITS, SHAPES
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver
 
 
 @pytest.mark.parametrize("name", [name for name, shape in SHAPES.items() if shape.declared])

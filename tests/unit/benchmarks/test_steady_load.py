@@ -9,7 +9,7 @@ from benchmarks.errors import BenchmarkFailed, CallFailed
 from benchmarks.steady_load import CALLERS, FAILURES_KEPT, Latencies, SteadyLoad, frequent_failures
 from ringhold import AsyncClient
 from ringhold.api.errors import Unavailable
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
 
 
 class SlowClient:

@@ -14,13 +14,13 @@ from support.kustomize import Resource
 from support.pods import pod_of
 from support.serve_settings import node_config
 
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.errors import AccessDenied
+from ringhold.api.views.errors import CommandFailed
+from ringhold.node.base.shutdown.policy import StatefulSet, StopAction, decide_stop_action, parse_pod_name
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.directory import Identity
 from ringhold.node.process.environment import node_settings
 from ringhold.node.server.rest.browsers import BrowserPolicy
-from ringhold.node.shutdown.policy import StatefulSet, StopAction, decide_stop_action, parse_pod_name
+from ringhold.node.state.datadir.directory import Identity
 
 pytestmark = pytest.mark.long
 

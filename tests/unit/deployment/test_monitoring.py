@@ -10,9 +10,9 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
-from ringhold.node.scrub.differences import Difference
+from ringhold.node.cluster.scrub.differences import Difference
+from ringhold.node.cluster.snapshots.installation import HoldReason
 from ringhold.node.server.metrics.metrics import transfer_metrics
-from ringhold.node.snapshots.installation import HoldReason
 
 RUNBOOK = "docs/operate/troubleshoot.md"
 ONLY_WITH_TLS = "ringhold_certificate_expires_in_seconds"

@@ -10,7 +10,7 @@ from support.kustomize import BUILD_TIMEOUT_S, MANIFESTS, Resource, render, writ
 from support.pods import Pod, names_in_dns, namespace_of, of_kind, pods_of, sets_that_may_be_read
 from support.serve_settings import node_config
 
-from ringhold.node.shutdown.policy import parse_pod_name as set_and_ordinal
+from ringhold.node.base.shutdown.policy import parse_pod_name as set_and_ordinal
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(BUILD_TIMEOUT_S)]
 

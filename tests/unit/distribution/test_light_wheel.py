@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from ringhold.api._internal.host.installation import imports_of_extra, install_advice, version_conflict
+from ringhold.core.host.installation import imports_of_extra, install_advice, version_conflict
 
 ROOT = Path(__file__).resolve().parents[3]
 PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli"}
@@ -26,12 +26,12 @@ OPTIONAL = {
     "ringhold.api.bulk.parquet*": {"pyarrow"},
     "ringhold.api.bulk.workbook_reader": {"openpyxl"},
     "ringhold.api.bulk.xlsx": {"openpyxl"},
-    "ringhold.api._internal.grpc_exporter": {"opentelemetry"},
-    "ringhold.api._internal.tracing": {"opentelemetry"},
+    "ringhold.core.host.grpc_exporter": {"opentelemetry"},
+    "ringhold.core.host.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
-    "ringhold.api.client._models.model_edits": {"pydantic"},
-    "ringhold.api.client._models.model_encodings": {"pydantic_core"},
-    "ringhold.api.client._models.plain_models": {"pydantic"},
+    "ringhold.api.client._collections.writes.edits": {"pydantic"},
+    "ringhold.api.client._collections.schema.encodings": {"pydantic_core"},
+    "ringhold.api.client._collections.schema.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }
 """Libraries that a module loads only if the program has an extra, or uses them itself."""
@@ -167,9 +167,7 @@ def test_it_says_what_to_install(site: Path) -> None:
     assert run_python(site, "-c", "from ringhold.testing import LocalCluster").stderr.endswith(advice)
     without_version = advice.rpartition(" ")[0]
     assert without_version in run_python(site, "-c", "import ringhold; ringhold.Client.local('data')").stderr
-    extra = run_python(
-        site, "-c", "from ringhold.api._internal.host.installation import *; print(install_advice('xlsx'))"
-    )
+    extra = run_python(site, "-c", "from ringhold.core.host.installation import *; print(install_advice('xlsx'))")
     assert extra.stdout == "run `pip install './ringhold-client[xlsx]'` in a clone of Ringhold\n"
     assert install_advice("xlsx") == "run `pip install '.[xlsx]'` in a clone of Ringhold"
 

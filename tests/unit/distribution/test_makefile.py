@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.node.storage.opening import ROCKSDB_PYTHON_MAX
+from ringhold.node.state.storage.opening import ROCKSDB_PYTHON_MAX
 
 ROOT = Path(__file__).parents[3]
 

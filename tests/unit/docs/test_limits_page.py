@@ -4,23 +4,25 @@ import re
 from dataclasses import asdict
 from pathlib import Path
 
-from ringhold.api._internal.aggregates import aggregations, merging, values
-from ringhold.api._internal.documents import edits, json_texts, lists, merge_patch
-from ringhold.api._internal.filters import parsing, pattern_syntax, patterns
-from ringhold.api._internal.indexes import conversions, field_values, index_definitions, index_derivation, index_fields
-from ringhold.api._internal.values import paths
-from ringhold.api._internal.wire import commands, read_tokens
-from ringhold.api._internal.wire.positions import OFFSET_MAX
-from ringhold.api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, TTL_MS_MAX, Limits
+from ringhold.core.language.aggregates import aggregations, merging, values
+from ringhold.core.language.documents import edits, json_texts, lists, merge_patch
+from ringhold.core.language.filters import parsing, pattern_syntax, patterns
+from ringhold.core.language.indexes import conversions, field_values, index_definitions, index_derivation, index_fields
+from ringhold.core.language.values import paths
+from ringhold.core.wire import commands, read_tokens
+from ringhold.core.wire.positions import OFFSET_MAX
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.node import config
-from ringhold.node.gateway.bulk import delete_range, first_notes, key_pages
-from ringhold.node.query.leader import sorting
-from ringhold.node.reading import pair_counts, projection, queries
-from ringhold.node.replication import lock_queues, predictions
+from ringhold.node.cluster.replication import lock_queues, predictions
+from ringhold.node.requests.gateway.bulk import delete_range, first_notes, key_pages
+from ringhold.node.requests.query.leader import sorting
+from ringhold.node.requests.usage import service, tree
+from ringhold.node.requests.watch import positions, streams
 from ringhold.node.server import watch_call
-from ringhold.node.statemachine import (
+from ringhold.node.state.reading import pair_counts, projection, queries
+from ringhold.node.state.statemachine import (
     branches,
     catalog,
     dedupe,
@@ -32,9 +34,7 @@ from ringhold.node.statemachine import (
     records,
     rehearsal,
 )
-from ringhold.node.statemachine.derivation import ADDED_BYTES_MAX
-from ringhold.node.usage import service, tree
-from ringhold.node.watch import positions, streams
+from ringhold.node.state.statemachine.derivation import ADDED_BYTES_MAX
 from ringhold.ring import access, hashing, topology
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()

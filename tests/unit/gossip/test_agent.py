@@ -31,7 +31,7 @@ from ringhold.gossip.core.messages import Ack, Ping, PingReq, Push
 from ringhold.gossip.core.wire import ROUTES, WireError, decode_answer, encode
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import GossipTransport, RequestHandler
-from ringhold.node.runtime.clock import BootClock
+from ringhold.node.base.runtime.clock import BootClock
 
 FAST = replace(local(), probe_interval_s=0.2, probe_timeout_s=0.1, tick_s=0.02, reconnect_interval_s=1.0)
 GUARD = ClusterGuard("demo")

@@ -13,8 +13,8 @@ import structlog
 from msgspec import convert
 from support.serve_settings import load_config
 
-from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.limits import Limits
+from ringhold.api.views.errors import CommandFailed
 from ringhold.node.cli.described_settings import described_settings
 from ringhold.node.cli.settings import settings_in_environment, settings_in_file
 from ringhold.node.config import NodeConfig

@@ -8,13 +8,13 @@ import pytest
 from support.ports import free_ports
 from support.serve_settings import node_config
 
-from ringhold.api.cli.errors import UsageError
 from ringhold.api.limits import MIB
+from ringhold.api.views.errors import UsageError
 from ringhold.node.cli.doctor.machine import check_processes
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.datadir.process_directories import member_directories, process_directory
 from ringhold.node.process.division import DivisionRefused, count_processes, process_config, usable_cores
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.process_directories import member_directories, process_directory
 
 
 @pytest.fixture(autouse=True)

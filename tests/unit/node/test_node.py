@@ -20,15 +20,15 @@ from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.gossip.ports import RequestHandler
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.peers.dial_log import DialLog
+from ringhold.node.cluster.peers.incarnations import Incarnations
+from ringhold.node.cluster.peers.transport import Transport
 from ringhold.node.config import REPLICATION_FACTOR_DEFAULT
 from ringhold.node.node import NodeParts, RunningNode
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.peers.dial_log import DialLog
-from ringhold.node.peers.incarnations import Incarnations
-from ringhold.node.peers.transport import Transport
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.storage.engine import EngineFailed
 
 
 @dataclass

@@ -9,9 +9,10 @@ import pytest
 from support.fake_kubernetes import FakeKubernetes, body, fake_kubernetes, status
 from support.ring_nodes import node_record
 
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.shutdown.kubernetes import ApiRefused
+from ringhold.node.base.shutdown.policy import StatefulSet
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.own_records.topology_store import TOPOLOGY_KEY
 from ringhold.node.process.pod import (
     MISSING_CHECKS_MIN,
     MissingPods,
@@ -21,10 +22,9 @@ from ringhold.node.process.pod import (
     stateful_set_api,
     with_zone,
 )
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.shutdown.kubernetes import ApiRefused
-from ringhold.node.shutdown.policy import StatefulSet
-from ringhold.node.storage.checksums import add_checksum
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.own_records.topology_store import TOPOLOGY_KEY
+from ringhold.node.state.storage.checksums import add_checksum
 from ringhold.ring.changes import decommission
 from ringhold.ring.placement import initial_topology
 

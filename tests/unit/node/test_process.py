@@ -5,16 +5,16 @@ from pathlib import Path
 
 import pytest
 
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.shutdown.kubernetes import KubernetesPolicy
+from ringhold.node.base.shutdown.policy import StopAction
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
-from ringhold.node.datadir.directory import DataDirectory, Identity
 from ringhold.node.process.division import process_config
 from ringhold.node.process.environment import node_settings
 from ringhold.node.process.startup import open_cluster_secrets, start_generation
 from ringhold.node.process.stopping import stop_policy
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.shutdown.kubernetes import KubernetesPolicy
-from ringhold.node.shutdown.policy import StopAction
+from ringhold.node.state.datadir.cluster_secret import SECRET_FILE, ClusterSecretError
+from ringhold.node.state.datadir.directory import DataDirectory, Identity
 
 IDENTITY = Identity("id", "a", "ringhold", "sqlite", 1)
 ADDRESSES = ("a:1", "b:1", "c:1")

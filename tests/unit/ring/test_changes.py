@@ -9,7 +9,7 @@ from math import ceil
 import pytest
 from support.ring_nodes import node_record, node_records, with_node
 
-from ringhold.node.statemachine.topology import decode_change, encode_change
+from ringhold.node.state.statemachine.topology import decode_change, encode_change
 from ringhold.ring.changes import (
     TopologyChange,
     TopologyChangeRefused,

@@ -14,7 +14,16 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
 
 from typing_extensions import TypeVar
 
-from ..._internal.arguments import (
+from ringhold.api.errors import (
+    ConditionNotMet,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+    format_key,
+)
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ringhold.core.language.arguments import (
     Duration,
     NoDefault,
     Text,
@@ -25,58 +34,34 @@ from ..._internal.arguments import (
     check_updated,
     wrong_type,
 )
-from ..._internal.documents.edit_arguments import fill_new_ttl
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_values import encode_index_value
-from ..._internal.indexes.selections import check_whole_index
-from ..._internal.wire.hash_tags import tag_of
-from ...errors import (
-    ConditionNotMet,
-    InvalidRequest,
-    KeyNotFound,
-    Reason,
-    RingholdError,
-    format_key,
-)
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
-from .._core import wire
-from .._core.call_rules import check_no_wildcard, values_in
-from .._core.declared_indexes import DeclaredIndex
-from .._core.match_patches import PatchRun, check_filter, request_without_edits
-from .._core.query_pages import criteria_of, query_request
-from .._core.set_many import CollectionKey, SetMany
-from .._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
-from .._core.zone_advice import with_model_remedy
-from .._models.clock_gaps import NEAR_GAP, SKIPPED
-from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
-from .._models.model_computed import indexes_with_computed
-from .._models.model_descriptors import descriptor_at
-from .._models.model_indexes import ModelIndex, ModelSelection
-from .._models.model_keys import bound_text, text_order_error
-from .._models.model_loading import load_model
-from .._models.model_migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
-from .._models.model_operands import is_indexed_as_shown
-from .._models.model_options import (
-    ModelMatchOptions,
-    ModelPatchOptions,
-    ModelQueryOptions,
-    ModelRangeOptions,
-    ModelScanOptions,
-    OnMismatch,
-    check_on_mismatch,
-    check_options,
-)
-from .._models.model_orders import ModelOrder
-from .._models.model_patches import ModelPatch, PreparedPatch
-from .._models.model_selections import ModelFilter, PlannedSelection
-from .._models.model_shards import ShardedKeys, ShardValue, keys_of
-from .._models.model_times import covering_selection, ordering_times, selection_test
-from .._models.model_writes import ModelWriter, OnLoss
-from .._models.models import ModelMismatch, check_is_object, is_model, not_a_model
-from .._models.pydantic_versions import check_pydantic_version
-from .._models.unknown_fields import GivenObject, remembered
-from .._transport.channels import now_s
-from ..operations import (
+from ringhold.core.language.documents.edit_arguments import fill_new_ttl
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.core.language.indexes.selections import check_whole_index
+from ringhold.core.wire.hash_tags import tag_of
+
+from ..._async.diagnostics import AsyncDiagnostics
+from ..._async.iterators import AsyncResults
+from ..._async.match_patches import AsyncMatchPatches
+from ..._async.paging import in_order_of_values
+from ..._async.queries import AsyncQuery
+from ..._async.run import Result, read_and_write
+from ..._async.sampler import Scope
+from ..._async.sender import sender_of
+from ..._async.transaction_queries import TransactionSelection
+from ..._async.versioned_sets import encoded_for_version, whole_versioned_sets
+from ..._async.watch import AsyncWatch
+from ..._core import wire
+from ..._core.call_rules import check_no_wildcard, values_in
+from ..._core.declared_indexes import DeclaredIndex
+from ..._core.match_patches import PatchRun, check_filter, request_without_edits
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.query_pages import criteria_of, query_request
+from ..._core.set_many import CollectionKey, SetMany
+from ..._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
+from ..._core.zone_advice import with_model_remedy
+from ..._transport.channels import now_s
+from ...operations import (
     AnyKey,
     Bounds,
     Delete,
@@ -109,7 +94,35 @@ from ..operations import (
     checked_ttl_ms,
     literal_ttl,
 )
-from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
+from ...results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
+from ..checks import RecordProblem, SelectedEntries, has_several_entries
+from ..indexes.definitions import ModelIndex, ModelSelection
+from ..indexes.times import covering_selection, ordering_times, selection_test
+from ..migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
+from ..options import (
+    ModelMatchOptions,
+    ModelPatchOptions,
+    ModelQueryOptions,
+    ModelRangeOptions,
+    ModelScanOptions,
+    OnMismatch,
+    check_on_mismatch,
+    check_options,
+)
+from ..queries.operands import is_indexed_as_shown
+from ..queries.orders import ModelOrder
+from ..queries.selections import ModelFilter, PlannedSelection
+from ..schema.clock_gaps import NEAR_GAP, SKIPPED
+from ..schema.computed import indexes_with_computed
+from ..schema.descriptors import descriptor_at
+from ..schema.keys import bound_text, text_order_error
+from ..schema.loading import load_model
+from ..schema.models import check_is_object, is_model, not_a_model
+from ..schema.pydantic_versions import check_pydantic_version
+from ..schema.shards import ShardedKeys, ShardValue, keys_of
+from ..unknown_fields import GivenObject, remembered
+from ..writes.patches import ModelPatch, PreparedPatch
+from ..writes.writer import ModelWriter, OnLoss
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
     AsyncDeletion,
@@ -127,24 +140,14 @@ from .collection_matches import (
     walk_records,
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
-from .diagnostics import AsyncDiagnostics
-from .iterators import AsyncResults
-from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
-from .paging import in_order_of_values
-from .queries import AsyncQuery
-from .run import Result, read_and_write
-from .sampler import Scope
-from .sender import sender_of
-from .transaction_queries import TransactionSelection
-from .versioned_sets import encoded_for_version, whole_versioned_sets
-from .watch import AsyncWatch
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import Measures
-    from ..._internal.aggregates.results import Aggregate
-    from .client import AsyncClient
-    from .transactions import AsyncTransactionScope
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from ..._async.client import AsyncClient
+    from ..._async.transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
 KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (the name is public)
@@ -835,7 +838,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         timeout: Duration | None = None,
     ) -> Result:
         """Runs `function` like `AsyncClient.transaction`, with the keys and objects of the collection."""
-        from .transactions import run_transaction
+        from ..._async.transactions import run_transaction
 
         return await run_transaction(self, function, timeout)
 
@@ -926,8 +929,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         A period in `group_by`, such as "created:month", defaults to the `zone` of an index on the field, or else UTC.
         """
-        from .._models.model_aggregates import ModelAggregation, has_equal_groups
-        from .aggregates import aggregate_in_client, fetch_aggregate
+        from ..._async.aggregates import aggregate_in_client, fetch_aggregate
+        from ..queries.aggregates import ModelAggregation, has_equal_groups
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)

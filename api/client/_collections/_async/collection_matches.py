@@ -10,10 +10,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
-from ..._internal.arguments import Duration
-from ..._internal.filters.parsing import parse_filter
-from ..._internal.indexes.index_values import COMPOUND, split_fields, without_directions
-from ...errors import (
+from ringhold.api.errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,
     Conflict,
@@ -23,25 +20,30 @@ from ...errors import (
     Reason,
     RingholdError,
 )
-from ...limits import KIB
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest
-from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
-from .._core import wire
-from .._core.query_pages import criteria_of
-from .._models.model_filters import text_of
-from .._models.model_indexes import ModelIndex
-from .._models.model_selections import ModelFilter, joined
-from ..operations import Between, Consistency, Delete, StartsWith
-from ..results import Match, Record, ValueCount
-from .iterators import AsyncResults
-from .paging import all_pages, in_order_of_values
-from .sender import sender_of
+from ringhold.api.limits import KIB
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, QueryRequest
+from ringhold.core.language.arguments import Duration
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_values import COMPOUND, split_fields, without_directions
+
+from ..._async.iterators import AsyncResults
+from ..._async.paging import all_pages, in_order_of_values
+from ..._async.sender import sender_of
+from ..._core import wire
+from ..._core.query_pages import criteria_of
+from ...operations import Between, Consistency, Delete, StartsWith
+from ...results import Match, Record, ValueCount
+from ..indexes.definitions import ModelIndex
+from ..queries.filters import text_of
+from ..queries.selections import ModelFilter, joined
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import NamedAggregation
-    from ..._internal.aggregates.results import Aggregate
-    from .._models.model_aggregates import ModelAggregation
-    from .client import AsyncClient
+    from ringhold.core.language.aggregates.notation import NamedAggregation
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from ..._async.client import AsyncClient
+    from ..queries.aggregates import ModelAggregation
 
 Opened = TypeVar("Opened", bound=AsyncResults[Any])
 

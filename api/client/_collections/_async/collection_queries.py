@@ -16,25 +16,30 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ..._internal.arguments import Duration, to_ttl_ms
-from ...errors import ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
-from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
-from .._core.conflicts import conflict_pauses
-from .._core.query_pages import criteria_of
-from .._core.wire import copy_message
-from .._models.model_checks import SelectedEntries
-from .._models.model_options import OnMismatch
-from .._models.model_orders import ModelOrder
-from .._models.model_patches import ModelPatch
-from .._models.model_selections import ModelFilter, PlannedSelection
-from .._models.model_shards import CollectionKeys
-from .._models.model_writes import ModelWriter
-from .._models.models import ModelMismatch
-from .._transport.channels import now_s
-from ..operations import Filter, OrderBy
-from ..results import Match, Record
-from . import timers
+from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, Reason, error_for
+from ringhold.api.proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.language.arguments import Duration, to_ttl_ms
+
+from ..._async import timers
+from ..._async.queries import AsyncQuery, first_result, source_of
+from ..._async.query_sources import AsyncQuerySource, Send, timeout_in
+from ..._async.run import Result
+from ..._async.sender import sender_of
+from ..._core.conflicts import conflict_pauses
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.query_pages import criteria_of
+from ..._core.wire import copy_message
+from ..._transport.channels import now_s
+from ...operations import Filter, OrderBy
+from ...results import Match, Record
+from ..checks import SelectedEntries
+from ..options import OnMismatch
+from ..queries.orders import ModelOrder
+from ..queries.selections import ModelFilter, PlannedSelection
+from ..schema.shards import CollectionKeys
+from ..writes.patches import ModelPatch
+from ..writes.writer import ModelWriter
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
     AsyncDeletion,
@@ -44,16 +49,13 @@ from .collection_matches import (
     open_filtered,
     walk_records,
 )
-from .queries import AsyncQuery, first_result, source_of
-from .query_sources import AsyncQuerySource, Send, timeout_in
-from .run import Result
-from .sender import sender_of
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import Measures
-    from ..._internal.aggregates.results import Aggregate
-    from .._core.tickets import TurnTicket
-    from .client import AsyncClient
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from ..._async.client import AsyncClient
+    from ..._core.tickets import TurnTicket
 
 
 class AsyncModelRecords(Protocol):

@@ -3,19 +3,20 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from ..._internal.arguments import Duration, check_seconds, to_bytes
-from ...errors import ConditionNotMet, Reason, RingholdError, format_key
-from .._core.conflicts import conflict_pauses
-from .._models.model_checks import RecordProblem
-from .._models.model_migrations import Migration, ShardMove, batches_of
-from .._models.models import ModelMismatch
-from .._transport.channels import now_s
-from ..operations import Set
-from ..results import Record
-from . import timers
+from ringhold.api.errors import ConditionNotMet, Reason, RingholdError, format_key
+from ringhold.core.language.arguments import Duration, check_seconds, to_bytes
+
+from ..._async import timers
+from ..._core.conflicts import conflict_pauses
+from ..._core.model_mismatch import ModelMismatch
+from ..._transport.channels import now_s
+from ...operations import Set
+from ...results import Record
+from ..checks import RecordProblem
+from ..migrations import Migration, ShardMove, batches_of
 
 if TYPE_CHECKING:
-    from .client import AsyncClient
+    from ..._async.client import AsyncClient
 
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.KEY_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""

@@ -15,7 +15,16 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
 
 from typing_extensions import TypeVar
 
-from ..._internal.arguments import (
+from ringhold.api.errors import (
+    ConditionNotMet,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+    format_key,
+)
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ringhold.core.language.arguments import (
     Duration,
     NoDefault,
     Text,
@@ -26,58 +35,34 @@ from ..._internal.arguments import (
     check_updated,
     wrong_type,
 )
-from ..._internal.documents.edit_arguments import fill_new_ttl
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_values import encode_index_value
-from ..._internal.indexes.selections import check_whole_index
-from ..._internal.wire.hash_tags import tag_of
-from ...errors import (
-    ConditionNotMet,
-    InvalidRequest,
-    KeyNotFound,
-    Reason,
-    RingholdError,
-    format_key,
-)
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
-from .._core import wire
-from .._core.call_rules import check_no_wildcard, values_in
-from .._core.declared_indexes import DeclaredIndex
-from .._core.match_patches import PatchRun, check_filter, request_without_edits
-from .._core.query_pages import criteria_of, query_request
-from .._core.set_many import CollectionKey, SetMany
-from .._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
-from .._core.zone_advice import with_model_remedy
-from .._models.clock_gaps import NEAR_GAP, SKIPPED
-from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
-from .._models.model_computed import indexes_with_computed
-from .._models.model_descriptors import descriptor_at
-from .._models.model_indexes import ModelIndex, ModelSelection
-from .._models.model_keys import bound_text, text_order_error
-from .._models.model_loading import load_model
-from .._models.model_migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
-from .._models.model_operands import is_indexed_as_shown
-from .._models.model_options import (
-    ModelMatchOptions,
-    ModelPatchOptions,
-    ModelQueryOptions,
-    ModelRangeOptions,
-    ModelScanOptions,
-    OnMismatch,
-    check_on_mismatch,
-    check_options,
-)
-from .._models.model_orders import ModelOrder
-from .._models.model_patches import ModelPatch, PreparedPatch
-from .._models.model_selections import ModelFilter, PlannedSelection
-from .._models.model_shards import ShardedKeys, ShardValue, keys_of
-from .._models.model_times import covering_selection, ordering_times, selection_test
-from .._models.model_writes import ModelWriter, OnLoss
-from .._models.models import ModelMismatch, check_is_object, is_model, not_a_model
-from .._models.pydantic_versions import check_pydantic_version
-from .._models.unknown_fields import GivenObject, remembered
-from .._transport.channels import now_s
-from ..operations import (
+from ringhold.core.language.documents.edit_arguments import fill_new_ttl
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.core.language.indexes.selections import check_whole_index
+from ringhold.core.wire.hash_tags import tag_of
+
+from ..._blocking.diagnostics import Diagnostics
+from ..._blocking.iterators import Results
+from ..._blocking.match_patches import MatchPatches
+from ..._blocking.paging import in_order_of_values
+from ..._blocking.queries import Query
+from ..._blocking.run import Result, read_and_write
+from ..._blocking.sampler import Scope
+from ..._blocking.sender import sender_of
+from ..._blocking.transaction_queries import TransactionSelection
+from ..._blocking.versioned_sets import encoded_for_version, whole_versioned_sets
+from ..._blocking.watch import Watch
+from ..._core import wire
+from ..._core.call_rules import check_no_wildcard, values_in
+from ..._core.declared_indexes import DeclaredIndex
+from ..._core.match_patches import PatchRun, check_filter, request_without_edits
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.query_pages import criteria_of, query_request
+from ..._core.set_many import CollectionKey, SetMany
+from ..._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
+from ..._core.zone_advice import with_model_remedy
+from ..._transport.channels import now_s
+from ...operations import (
     AnyKey,
     Bounds,
     Delete,
@@ -110,7 +95,35 @@ from ..operations import (
     checked_ttl_ms,
     literal_ttl,
 )
-from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
+from ...results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
+from ..checks import RecordProblem, SelectedEntries, has_several_entries
+from ..indexes.definitions import ModelIndex, ModelSelection
+from ..indexes.times import covering_selection, ordering_times, selection_test
+from ..migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
+from ..options import (
+    ModelMatchOptions,
+    ModelPatchOptions,
+    ModelQueryOptions,
+    ModelRangeOptions,
+    ModelScanOptions,
+    OnMismatch,
+    check_on_mismatch,
+    check_options,
+)
+from ..queries.operands import is_indexed_as_shown
+from ..queries.orders import ModelOrder
+from ..queries.selections import ModelFilter, PlannedSelection
+from ..schema.clock_gaps import NEAR_GAP, SKIPPED
+from ..schema.computed import indexes_with_computed
+from ..schema.descriptors import descriptor_at
+from ..schema.keys import bound_text, text_order_error
+from ..schema.loading import load_model
+from ..schema.models import check_is_object, is_model, not_a_model
+from ..schema.pydantic_versions import check_pydantic_version
+from ..schema.shards import ShardedKeys, ShardValue, keys_of
+from ..unknown_fields import GivenObject, remembered
+from ..writes.patches import ModelPatch, PreparedPatch
+from ..writes.writer import ModelWriter, OnLoss
 from .collection_indexes import CollectionIndexes
 from .collection_matches import (
     Counts,
@@ -128,24 +141,14 @@ from .collection_matches import (
     walk_records,
 )
 from .collection_queries import ModelSource, PlannedCalls, PlannedPages, run_planned
-from .diagnostics import Diagnostics
-from .iterators import Results
-from .match_patches import MatchPatches
 from .migrations import PageMigration
-from .paging import in_order_of_values
-from .queries import Query
-from .run import Result, read_and_write
-from .sampler import Scope
-from .sender import sender_of
-from .transaction_queries import TransactionSelection
-from .versioned_sets import encoded_for_version, whole_versioned_sets
-from .watch import Watch
 
 if TYPE_CHECKING:
-    from ..._internal.aggregates.notation import Measures
-    from ..._internal.aggregates.results import Aggregate
-    from .client import Client
-    from .transactions import TransactionScope
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from ..._blocking.client import Client
+    from ..._blocking.transactions import TransactionScope
 
 Fallback = TypeVar("Fallback")
 KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (the name is public)
@@ -832,7 +835,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         timeout: Duration | None = None,
     ) -> Result:
         """Runs `function` like `Client.transaction`, with the keys and objects of the collection."""
-        from .transactions import run_transaction
+        from ..._blocking.transactions import run_transaction
 
         return run_transaction(self, function, timeout)
 
@@ -921,8 +924,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
 
         A period in `group_by`, such as "created:month", defaults to the `zone` of an index on the field, or else UTC.
         """
-        from .._models.model_aggregates import ModelAggregation, has_equal_groups
-        from .aggregates import aggregate_in_client, fetch_aggregate
+        from ..._blocking.aggregates import aggregate_in_client, fetch_aggregate
+        from ..queries.aggregates import ModelAggregation, has_equal_groups
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)

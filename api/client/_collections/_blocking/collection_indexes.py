@@ -6,9 +6,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from ..._internal.application_warnings import warn_application
-from ..._internal.arguments import Duration, check_bool, check_str
-from ...errors import (
+from ringhold.api.errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
     ChangeRefused,
@@ -17,26 +15,30 @@ from ...errors import (
     Unsupported,
     format_key,
 )
-from .._core.declared_indexes import MAY_BE_READY, DeclaredIndex, IndexListing, definition_of, is_understood
-from .._core.wire import CheckedFilter, CheckedTuple
-from .._core.zone_advice import with_model_remedy
-from .._models.clock_gaps import SKIPPED, has_gaps
-from .._models.model_checks import RecordChecker, check_before_write, check_key_types, derived_values, misplacement
-from .._models.model_declarations import check_constraints, indexes_of_model
-from .._models.model_filters import text_of
-from .._models.model_indexes import REBUILD, ModelIndex
-from .._models.model_selections import PlannedSelection, indexed_fields
-from .._models.model_shards import TAGGED, CollectionKeys, ShardedKeys, apparent_shard_key
-from .._models.model_times import ZonedField, gaps_in_order, ordering_times
-from .._models.models import ModelMismatch, suggestion
-from .._transport.channels import now_s
-from ..results import Match, Record
-from .paging import index_listing
-from .sampler import Sampler
-from .sender import Sender, sender_of
+from ringhold.core.language.arguments import Duration, check_bool, check_str
+
+from ..._blocking.paging import index_listing
+from ..._blocking.sampler import Sampler
+from ..._blocking.sender import Sender, sender_of
+from ..._core.application_warnings import warn_application
+from ..._core.declared_indexes import MAY_BE_READY, DeclaredIndex, IndexListing, definition_of, is_understood
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.wire import CheckedFilter, CheckedTuple
+from ..._core.zone_advice import with_model_remedy
+from ..._transport.channels import now_s
+from ...results import Match, Record
+from ..checks import RecordChecker, check_before_write, check_key_types, derived_values, misplacement
+from ..indexes.declarations import check_constraints, indexes_of_model
+from ..indexes.definitions import REBUILD, ModelIndex
+from ..indexes.times import ZonedField, gaps_in_order, ordering_times
+from ..queries.filters import text_of
+from ..queries.selections import PlannedSelection, indexed_fields
+from ..schema.clock_gaps import SKIPPED, has_gaps
+from ..schema.models import suggestion
+from ..schema.shards import TAGGED, CollectionKeys, ShardedKeys, apparent_shard_key
 
 if TYPE_CHECKING:
-    from .client import Client
+    from ..._blocking.client import Client
 
 SAMPLE_RECORDS = 200
 """The number of records that `ensure_indexes` checks if it has no index to build."""

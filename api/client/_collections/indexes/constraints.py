@@ -9,9 +9,9 @@ from functools import lru_cache
 from inspect import getattr_static
 from typing import Any, NamedTuple
 
-from .model_indexes import CASELESS, Index
-from .model_paths import declaration_of
-from .models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields, is_model, is_root_model
+from ..schema.models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields, is_model, is_root_model
+from ..schema.paths import declaration_of
+from .definitions import CASELESS, Index
 
 UNIQUE = "unique constraint"
 INDEX = "index"

@@ -2,12 +2,12 @@
 
 from contextlib import suppress
 
-from ..._internal.application_warnings import warn_application
-from .model_computed import declared_computed, stored_computed
-from .model_constraints import INDEX, ignored_constraints
-from .model_filters import stored_filter
-from .model_indexes import Index, ModelIndex
-from .models import ModelMismatch
+from ..._core.application_warnings import warn_application
+from ..._core.model_mismatch import ModelMismatch
+from ..queries.filters import stored_filter
+from ..schema.computed import declared_computed, stored_computed
+from .constraints import INDEX, ignored_constraints
+from .definitions import Index, ModelIndex
 
 
 def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:

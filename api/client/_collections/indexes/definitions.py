@@ -11,9 +11,10 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.arguments import check_bool, check_str
-from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
-from ..._internal.indexes.index_definitions import (
+from ringhold.api.errors import ChangeRefused, InvalidRequest, Reason
+from ringhold.core.language.arguments import check_bool, check_str
+from ringhold.core.language.indexes.conversions import Conversion, convert_text, day_of, start_of_day
+from ringhold.core.language.indexes.index_definitions import (
     FIRST_RULES,
     LATEST_RULES,
     SIGNED_RULES,
@@ -23,29 +24,21 @@ from ..._internal.indexes.index_definitions import (
     signed_texts,
     without_sign,
 )
-from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
-from ..._internal.indexes.time_zones import are_alike, by_name
-from ..._internal.subclasses import Exact, base_value
-from ..._internal.values.paths import escaped_name, names_of
-from ...errors import ChangeRefused, InvalidRequest, Reason
-from .._core.declared_indexes import DeclaredIndex, check_zones, definition_of, definition_text, has_other_zones
-from .._core.wire import CheckedTuple
-from .._core.zone_advice import with_model_remedy
-from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
-from .clock_gaps import gap_at, in_zone
-from .model_objects import values_at
-from .model_paths import as_declared, reads_numbers_from_text, with_substitutes
-from .models import (
-    ModelField,
-    ModelMismatch,
-    element_types,
-    is_mapping,
-    is_model,
-    is_pydantic,
-    path_choices,
-    suggestion,
-)
-from .plain_models import json_form
+from ringhold.core.language.indexes.index_fields import IndexField, parse_path, parse_zone
+from ringhold.core.language.indexes.time_zones import are_alike, by_name
+from ringhold.core.language.subclasses import Exact, base_value
+from ringhold.core.language.values.paths import escaped_name, names_of
+
+from ..._core.declared_indexes import DeclaredIndex, check_zones, definition_of, definition_text, has_other_zones
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.wire import CheckedTuple
+from ..._core.zone_advice import with_model_remedy
+from ...operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
+from ..schema.clock_gaps import gap_at, in_zone
+from ..schema.models import ModelField, element_types, is_mapping, is_model, is_pydantic, path_choices, suggestion
+from ..schema.objects import values_at
+from ..schema.paths import as_declared, reads_numbers_from_text, with_substitutes
+from ..schema.plain_models import json_form
 
 ModelValue: TypeAlias = FieldSelection | Enum | None
 ModelSelection: TypeAlias = ModelValue | tuple[ModelValue, ...] | Mapping[str, ModelValue]

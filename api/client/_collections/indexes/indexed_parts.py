@@ -7,10 +7,11 @@ entries. Entries say nothing about the length, the order or the type of a list, 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ..._internal.filters.parsing import COMPILED
-from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from .model_conditions import ARRAYS, ORDERS, has_operators, tests_the_element
-from .model_descriptors import Written
+from ringhold.core.language.filters.parsing import COMPILED
+from ringhold.core.language.filters.parsing import CONVERSIONS as EXTENDED_JSON
+
+from ..queries.conditions import ARRAYS, ORDERS, has_operators, tests_the_element
+from ..schema.descriptors import Written
 
 NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
 """The operators that an index can serve."""

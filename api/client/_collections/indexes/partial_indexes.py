@@ -9,13 +9,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ..._internal.filters.conditions import And, Condition, follows_from, paths_of
-from ..._internal.filters.parsing import parse_filter
-from ...errors import InvalidRequest
-from .model_conditions import ObjectTests, decoded_filter
-from .model_descriptors import NotStored, Written
-from .model_filters import Translation, all_of, text_of
-from .model_indexed_parts import IndexedParts, IndexedPaths
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.filters.conditions import And, Condition, follows_from, paths_of
+from ringhold.core.language.filters.parsing import parse_filter
+
+from ..queries.conditions import ObjectTests, decoded_filter
+from ..queries.filters import Translation, all_of, text_of
+from ..schema.descriptors import NotStored, Written
+from .indexed_parts import IndexedParts, IndexedPaths
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ The nodes choose such an index only for a filter with a condition on the shard k
 one, so the added condition must lose no record that the shard would otherwise return. It is added only if the nodes are
 *certain* to read the field as the model does. A field is certain in two cases:
 
-* It has no doubts (model_selections.py), as a plain string has none.
+* It has no doubts (queries/selections.py), as a plain string has none.
 * Its only doubt is a value in an unusual form, such as a date that is stored as a number, and a ready index converts
   the field. That index has refused every such record.
 
@@ -13,12 +13,13 @@ The same rule decides which conditions of the application can bound the range th
 
 from collections.abc import Collection, Iterator, Sequence
 
-from ..._internal.indexes.index_fields import IndexField
-from ..._internal.indexes.time_zones import by_name
-from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
-from .model_descriptors import FieldDescriptor, descriptor_of
-from .model_indexes import CASELESS, ModelIndexField
-from .model_shards import ShardedKeys
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.time_zones import by_name
+
+from ..._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
+from ..schema.descriptors import FieldDescriptor, descriptor_of
+from ..schema.shards import ShardedKeys
+from .definitions import CASELESS, ModelIndexField
 
 
 def declared_for_shard(keys: ShardedKeys, used: Collection[str]) -> Iterator[Sequence[str]]:

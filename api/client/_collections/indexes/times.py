@@ -6,19 +6,20 @@ from datetime import datetime
 from itertools import product
 from typing import Any
 
-from ..._internal.filters.documents import FieldReader
-from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.slicing import finished
-from ..._internal.values import paths
-from .._core.call_rules import values_in
-from .._core.wire import CheckedTuple
-from ..operations import AnyOf, Between
-from ..results import Match, Record
-from .clock_gaps import ClockGap, clock_time, covering_bound, gap_at, has_gaps, has_nanoseconds, in_zone
-from .model_conditions import ObjectTests, Test
-from .model_descriptors import FieldDescriptor, descriptor_at
-from .model_indexes import ModelIndex, ModelIndexField
-from .model_objects import values_at
+from ringhold.core.language.filters.documents import FieldReader
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.slicing import finished
+from ringhold.core.language.values import paths
+
+from ..._core.call_rules import values_in
+from ..._core.wire import CheckedTuple
+from ...operations import AnyOf, Between
+from ...results import Match, Record
+from ..queries.conditions import ObjectTests, Test
+from ..schema.clock_gaps import ClockGap, clock_time, covering_bound, gap_at, has_gaps, has_nanoseconds, in_zone
+from ..schema.descriptors import FieldDescriptor, descriptor_at
+from ..schema.objects import values_at
+from .definitions import ModelIndex, ModelIndexField
 
 ZonedField = tuple[FieldDescriptor, TimeZone]
 

@@ -14,24 +14,25 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.aggregates.aggregations import Field, Period
-from ..._internal.aggregates.notation import AVERAGE, Load, Measures, NamedAggregation, unchanged
-from ..._internal.aggregates.results import Aggregate, report_of
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_fields import PathStep, parse_zone
-from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.subclasses import Exact
-from ..._internal.values.paths import escaped_name, names_of
-from ...errors import Reason, error_for
-from ..results import Record
-from .clock_gaps import gap_at, has_gaps
-from .model_conditions import as_json, shown_at
-from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_opaque
-from .model_indexes import NUMBERS, ModelIndexField
-from .model_loading import load_model
-from .model_times import ZonedField
-from .models import ModelMismatch
-from .plain_models import loaded_as
+from ringhold.api.errors import Reason, error_for
+from ringhold.core.language.aggregates.aggregations import Field, Period
+from ringhold.core.language.aggregates.notation import AVERAGE, Load, Measures, NamedAggregation, unchanged
+from ringhold.core.language.aggregates.results import Aggregate, report_of
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_fields import PathStep, parse_zone
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.subclasses import Exact
+from ringhold.core.language.values.paths import escaped_name, names_of
+
+from ..._core.model_mismatch import ModelMismatch
+from ...results import Record
+from ..indexes.definitions import NUMBERS, ModelIndexField
+from ..indexes.times import ZonedField
+from ..schema.clock_gaps import gap_at, has_gaps
+from ..schema.descriptors import FieldDescriptor, Written, descriptor_at, is_opaque
+from ..schema.loading import load_model
+from ..schema.plain_models import loaded_as
+from .conditions import as_json, shown_at
 
 _FIELD_SYNTAX = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
 _encode = msgspec.json.Encoder(decimal_format="number").encode

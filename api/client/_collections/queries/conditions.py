@@ -19,8 +19,8 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.arguments import python_scalars, wrong_type
-from ..._internal.filters.conditions import (
+from ringhold.core.language.arguments import python_scalars, wrong_type
+from ringhold.core.language.filters.conditions import (
     And,
     Compare,
     Condition,
@@ -35,18 +35,18 @@ from ..._internal.filters.conditions import (
     Size,
     type_name,
 )
-from ..._internal.filters.evaluation import compiled
-from ..._internal.filters.parsing import (
+from ringhold.core.language.filters.evaluation import compiled
+from ringhold.core.language.filters.parsing import (
     COMPILED,
     ConditionParser,
     invalid_filter,
     parse_filter,
     parse_json,
 )
-from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.pattern_syntax import BadPattern, parse_program
-from ..._internal.filters.patterns import Pattern, parse_pattern
-from ..._internal.filters.python_patterns import (
+from ringhold.core.language.filters.parsing import CONVERSIONS as EXTENDED_JSON
+from ringhold.core.language.filters.pattern_syntax import BadPattern, parse_program
+from ringhold.core.language.filters.patterns import Pattern, parse_pattern
+from ringhold.core.language.filters.python_patterns import (
     MISJUDGED_TEXT,
     DialectDifference,
     difference_from_pcre,
@@ -54,14 +54,18 @@ from ..._internal.filters.python_patterns import (
     pattern_with_dialect,
     written_pattern,
 )
-from ..._internal.slicing import finished
-from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
-from ..._internal.values.paths import MISSING, Path, position_of
-from ..operations import Filter
-from .clock_gaps import has_nanoseconds
-from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_naive
-from .model_objects import SCALARS, SEQUENCES, has_computed, is_same, key_text, members
-from .model_operands import (
+from ringhold.core.language.slicing import finished
+from ringhold.core.language.values.comparisons import Operator, equality_test, order_test, prefix_test
+from ringhold.core.language.values.paths import MISSING, Path, position_of
+
+from ...operations import Filter
+from ..schema.clock_gaps import has_nanoseconds
+from ..schema.descriptors import FieldDescriptor, Written, descriptor_at, is_naive
+from ..schema.models import is_model, is_root_model, model_fields
+from ..schema.objects import SCALARS, SEQUENCES, has_computed, is_same, key_text, members
+from ..schema.paths import as_declared
+from ..schema.plain_models import json_form
+from .operands import (
     Notation,
     Serialized,
     doubts_about,
@@ -72,9 +76,6 @@ from .model_operands import (
     on_the_clock,
     time_operand,
 )
-from .model_paths import as_declared
-from .models import is_model, is_root_model, model_fields
-from .plain_models import json_form
 
 Test: TypeAlias = Callable[[Any], bool]
 

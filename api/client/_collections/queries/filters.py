@@ -1,7 +1,7 @@
 """Translates a filter on a model's objects into one on its stored records. See docs/reference/query-planning.md.
 
 The result is correct for what the model writes, and follows aliases, earlier names and known defaults. For other
-records, model_selections.py widens it. It also states which fields are not arrays, because only then can an index use
+records, queries/selections.py widens it. It also states which fields are not arrays, because only then can an index use
 both bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for an invalid filter.
 """
 
@@ -12,10 +12,14 @@ from typing import Any
 
 import msgspec
 
-from ..._internal.arguments import wrong_type
-from ..._internal.filters.parsing import invalid_filter, parse_filter
-from ..operations import Filter
-from .model_conditions import (
+from ringhold.core.language.arguments import wrong_type
+from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
+
+from ...operations import Filter
+from ..schema.descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
+from ..schema.models import encoded_by_hook
+from ..schema.paths import as_declared
+from .conditions import (
     LISTS,
     PLAIN,
     decoded_filter,
@@ -24,10 +28,7 @@ from .model_conditions import (
     plain_argument,
     tests_the_element,
 )
-from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
-from .model_operands import BOUNDS, in_declared_zone, meant_in_filter, stored_operand
-from .model_paths import as_declared
-from .models import encoded_by_hook
+from .operands import BOUNDS, in_declared_zone, meant_in_filter, stored_operand
 
 OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 

@@ -1,7 +1,7 @@
 """Translates the most common filter directly: one field equals a string, an integer or a UUID.
 
 For most fields, all values of such a filter translate alike, so the field is analyzed only once. The result is the same
-as that of the general translation in model_selections.py.
+as that of the general translation in queries/selections.py.
 """
 
 from collections.abc import Mapping
@@ -12,11 +12,12 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from .model_conditions import ObjectTests
-from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
-from .model_operands import stored_operand
-from .model_shards import PYDANTIC_KINDS
-from .models import ModelMismatch, model_fields
+from ..._core.model_mismatch import ModelMismatch
+from ..schema.descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
+from ..schema.models import model_fields
+from ..schema.shards import PYDANTIC_KINDS
+from .conditions import ObjectTests
+from .operands import stored_operand
 
 
 class ModelLookup(Struct, frozen=True):

@@ -17,22 +17,24 @@ from enum import Enum
 from typing import Any, get_origin
 from uuid import UUID
 
-from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
-from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
-from ..._internal.indexes.index_fields import parse_zone
-from ..._internal.indexes.time_zones import TimeZone
-from ..._internal.subclasses import Exact, base_value, is_day
-from ..._internal.values.comparisons import equality_test
-from ..._internal.values.paths import MISSING
-from ...errors import InvalidRequest
-from .._core.zone_advice import with_model_remedy
-from .clock_gaps import clock_time, covering_bound, gap_at, has_nanoseconds, in_zone
-from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
-from .model_indexes import NUMBERS, conversion_of, fits
-from .model_stored_forms import Form, form_of
-from .models import ModelMismatch, is_mapping
-from .plain_models import json_form, loaded_as
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.filters.parsing import CONVERSIONS as EXTENDED_JSON
+from ringhold.core.language.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
+from ringhold.core.language.indexes.conversions import Conversion, convert_text, day_of, start_of_day
+from ringhold.core.language.indexes.index_fields import parse_zone
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.subclasses import Exact, base_value, is_day
+from ringhold.core.language.values.comparisons import equality_test
+from ringhold.core.language.values.paths import MISSING
+
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.zone_advice import with_model_remedy
+from ..indexes.definitions import NUMBERS, conversion_of, fits
+from ..schema.clock_gaps import clock_time, covering_bound, gap_at, has_nanoseconds, in_zone
+from ..schema.descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
+from ..schema.models import is_mapping
+from ..schema.plain_models import json_form, loaded_as
+from .stored_forms import Form, form_of
 
 BOUNDS = frozenset({"$lt", "$lte", "$gt", "$gte"})
 

@@ -9,18 +9,20 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Any
 
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_fields import IndexField
-from ..._internal.indexes.sort_orders import notation_advice, order_fields
-from ..._internal.subclasses import Exact
-from ...errors import InvalidRequest, Reason, format_key
-from ..operations import OrderBy
-from .model_conditions import comparable, is_nan, path_reader
-from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
-from .model_filters import Translation
-from .model_indexes import CASELESS, is_number
-from .model_paths import with_substitutes
-from .models import ModelMismatch, path_choices
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.sort_orders import notation_advice, order_fields
+from ringhold.core.language.subclasses import Exact
+
+from ..._core.model_mismatch import ModelMismatch
+from ...operations import OrderBy
+from ..indexes.definitions import CASELESS, is_number
+from ..schema.descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
+from ..schema.models import path_choices
+from ..schema.paths import with_substitutes
+from .conditions import comparable, is_nan, path_reader
+from .filters import Translation
 
 _ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 

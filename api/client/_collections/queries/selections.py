@@ -15,18 +15,27 @@ from itertools import starmap
 from typing import Any
 from uuid import UUID
 
-from ..._internal.filters.parsing import ConditionParser, parse_filter
-from ..._internal.filters.python_patterns import without_dialects
-from ..._internal.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
-from ..._internal.indexes.sort_orders import SCANS_AFTER_INDEX
-from ..._internal.subclasses import is_day
-from ...errors import InvalidRequest, format_key
-from .._core.declared_indexes import DeclaredIndex, definition_of
-from .._core.wire import CheckedFilter
-from ..operations import AnyOf, Filter, OrderBy
-from ..results import Record
-from .clock_gaps import NEAR_GAP
-from .model_conditions import (
+from ringhold.api.errors import InvalidRequest, format_key
+from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
+from ringhold.core.language.filters.python_patterns import without_dialects
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
+from ringhold.core.language.indexes.sort_orders import SCANS_AFTER_INDEX
+from ringhold.core.language.subclasses import is_day
+
+from ..._core.declared_indexes import DeclaredIndex, definition_of
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.wire import CheckedFilter
+from ...operations import AnyOf, Filter, OrderBy
+from ...results import Record
+from ..indexes.definitions import CASELESS
+from ..indexes.indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
+from ..indexes.partial_indexes import IndexScope, PartialFilters, stored_conditions, with_filters
+from ..indexes.shard_indexes import certain_paths, declared_for_shard, may_be_certain
+from ..schema.clock_gaps import NEAR_GAP
+from ..schema.descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
+from ..schema.loading import check_computed, load_model, written_json
+from ..schema.shards import CollectionKeys, ShardedKeys, tagged
+from .conditions import (
     ORDERS,
     ObjectTests,
     OperandPlaceholders,
@@ -37,13 +46,9 @@ from .model_conditions import (
     has_operators,
     limited_depth,
 )
-from .model_descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
-from .model_filters import Translation, all_of, stored_filter, text_of
-from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
-from .model_indexes import CASELESS
-from .model_loading import check_computed, load_model, written_json
-from .model_lookups import ModelLookup, lookup_in
-from .model_operands import (
+from .filters import Translation, all_of, stored_filter, text_of
+from .lookups import ModelLookup, lookup_in
+from .operands import (
     Serialized,
     ambiguity,
     check_forms,
@@ -52,11 +57,7 @@ from .model_operands import (
     misjudged_times,
     on_the_clock,
 )
-from .model_orders import ModelOrder, condition_for_not_none
-from .model_partial_indexes import IndexScope, PartialFilters, stored_conditions, with_filters
-from .model_shard_indexes import certain_paths, declared_for_shard, may_be_certain
-from .model_shards import CollectionKeys, ShardedKeys, tagged
-from .models import ModelMismatch
+from .orders import ModelOrder, condition_for_not_none
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """The errors of loading an object. pydantic passes the last three on from a validator."""
@@ -120,8 +121,8 @@ class ModelFilter:
     Each condition becomes a `Part`: a test of objects, and a translation for stored records that is widened by its
     doubts. What an index in the `scope` may serve is not widened, but sent as the model writes its field. Likewise
     `sent` has the filters of partial indexes that follow from it. It leaves room for the stored condition `further`
-    within the limits of a filter. A `lookup` (model_lookups.py) stands for a whole filter that an index serves.
-    No record has an unusual value in the `certain` paths (model_shard_indexes.py), so they are not widened for one.
+    within the limits of a filter. A `lookup` (queries/lookups.py) stands for a whole filter that an index serves.
+    No record has an unusual value in the `certain` paths (indexes/shard_indexes.py), so they are not widened for one.
     """
 
     def __init__(

@@ -20,12 +20,13 @@ from enum import Enum
 from typing import Any
 from uuid import UUID
 
-from ..._internal.filters.parsing import ConditionParser
-from ..._internal.subclasses import Exact, base_value
-from ..._internal.values.comparisons import as_number
-from ..._internal.values.paths import MISSING
-from .model_descriptors import FieldDescriptor
-from .model_indexes import NUMBERS
+from ringhold.core.language.filters.parsing import ConditionParser
+from ringhold.core.language.subclasses import Exact, base_value
+from ringhold.core.language.values.comparisons import as_number
+from ringhold.core.language.values.paths import MISSING
+
+from ..indexes.definitions import NUMBERS
+from ..schema.descriptors import FieldDescriptor
 
 PARTIAL = frozenset({"$prefix", "$lt", "$lte", "$gt", "$gte"})
 """The operators whose operand need not be a whole value."""

@@ -11,21 +11,23 @@ from dataclasses import make_dataclass
 from functools import lru_cache
 from typing import Any
 
-from ..._internal.aggregates.notation import GROUP_BY, Measures, NamedAggregation, as_stored
-from ..._internal.filters.parsing import parse_json
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_definitions import without_sign
-from ..._internal.indexes.index_fields import IndexField
-from ..._internal.indexes.sort_orders import order_fields
-from ..._internal.values.paths import Path, names_of
-from ...errors import InvalidRequest
-from ..operations import Filter, OrderBy
-from .model_conditions import LISTS, LOGICAL, has_operators, limited_depth, tests_the_element
-from .model_descriptors import PATHS_CACHED_MAX, FieldDescriptor, descriptor_of_stored
-from .model_filters import text_of
-from .model_indexes import NUMBERS
-from .model_operands import BOUNDS
-from .models import MODELS_CACHED_MAX, ModelMismatch
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.aggregates.notation import GROUP_BY, Measures, NamedAggregation, as_stored
+from ringhold.core.language.filters.parsing import parse_json
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_definitions import without_sign
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.sort_orders import order_fields
+from ringhold.core.language.values.paths import Path, names_of
+
+from ..._core.model_mismatch import ModelMismatch
+from ...operations import Filter, OrderBy
+from ..indexes.definitions import NUMBERS
+from ..schema.descriptors import PATHS_CACHED_MAX, FieldDescriptor, descriptor_of_stored
+from ..schema.models import MODELS_CACHED_MAX
+from .conditions import LISTS, LOGICAL, has_operators, limited_depth, tests_the_element
+from .filters import text_of
+from .operands import BOUNDS
 
 OFFSET = re.compile(r":[0-9.]+(?:Z|([+-][0-9]{2}):?([0-9]{2})?)$")
 

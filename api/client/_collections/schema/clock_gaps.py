@@ -12,8 +12,8 @@ from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, time, timedelta, tim
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from ..._internal.indexes.conversions import Conversion, convert_text
-from ..._internal.indexes.time_zones import TimeZone
+from ringhold.core.language.indexes.conversions import Conversion, convert_text
+from ringhold.core.language.indexes.time_zones import TimeZone
 
 DAYS_CACHED_MAX = 4_096
 

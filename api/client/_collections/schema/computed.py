@@ -14,13 +14,13 @@ from typing import Any, get_origin
 
 import msgspec
 
-from ..._internal.values.paths import names_of, path_text, position_of
-from ...errors import InvalidRequest
-from .model_objects import SEQUENCES, key_text, members
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.values.paths import names_of, path_text, position_of
+
+from ..._core.model_mismatch import ModelMismatch
 from .models import (
     MODELS_CACHED_MAX,
     ModelField,
-    ModelMismatch,
     alternatives,
     annotation_parts,
     element_types,
@@ -31,6 +31,7 @@ from .models import (
     parsed,
     path_choices,
 )
+from .objects import SEQUENCES, key_text, members
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,32 +22,21 @@ from uuid import UUID
 import msgspec
 from typing_extensions import is_typeddict
 
-from ..._internal.filters.parsing import parse_field_path
-from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_fields import parse_zone
-from ..._internal.indexes.time_zones import TimeZone, are_alike
-from ..._internal.subclasses import Exact
-from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
-from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
-from .model_computed import stored_computed
-from .model_encodings import is_read_by_code, is_written_by_code, loaded_for, written_for
-from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, is_number, kinds_of, may_omit_default
-from .model_objects import members
-from .model_paths import (
-    constant_default,
-    declaration_of,
-    decorated_with,
-    field_validators,
-    is_built_from_defaults,
-    may_replace_default,
-    names_read,
-    reads_numbers_from_text,
-)
-from .model_shards import choices_of
+from ringhold.core.language.filters.parsing import parse_field_path
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_fields import parse_zone
+from ringhold.core.language.indexes.time_zones import TimeZone, are_alike
+from ringhold.core.language.subclasses import Exact
+from ringhold.core.language.values.comparisons import as_number, as_number_or_its_text, converted
+from ringhold.core.language.values.paths import MISSING, Path, escaped_name, path_text, position_of
+
+from ..._core.model_mismatch import ModelMismatch
+from ..indexes.definitions import INDEXED_AS_THEY_ARE, NUMBERS, is_number, kinds_of, may_omit_default
+from .computed import stored_computed
+from .encodings import is_read_by_code, is_written_by_code, loaded_for, written_for
 from .models import (
     NO_DEFAULT,
     ModelField,
-    ModelMismatch,
     alternatives,
     computed_fields,
     element_types,
@@ -60,7 +49,19 @@ from .models import (
     model_fields,
     path_choices,
 )
+from .objects import members
+from .paths import (
+    constant_default,
+    declaration_of,
+    decorated_with,
+    field_validators,
+    is_built_from_defaults,
+    may_replace_default,
+    names_read,
+    reads_numbers_from_text,
+)
 from .plain_models import json_form
+from .shards import choices_of
 
 Written: TypeAlias = dict[str, Any]
 """A filter, or the operators of one field, as decoded JSON."""

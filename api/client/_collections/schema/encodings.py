@@ -11,11 +11,11 @@ from typing import Any, get_args, get_origin
 
 from typing_extensions import is_typeddict
 
-from ..._internal.documents.json_values import encode_json
-from ..._internal.filters.parsing import parse_json
-from ..._internal.values.paths import MISSING
-from ...errors import InvalidRequest
-from .model_paths import ANNOTATED_VALIDATORS, alias_paths, decorated_with, field_validators, model_validators
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.documents.json_values import encode_json
+from ringhold.core.language.filters.parsing import parse_json
+from ringhold.core.language.values.paths import MISSING
+
 from .models import (
     MODELS_CACHED_MAX,
     NO_DEFAULT,
@@ -30,6 +30,7 @@ from .models import (
     model_fields,
     unchecked_json,
 )
+from .paths import ANNOTATED_VALIDATORS, alias_paths, decorated_with, field_validators, model_validators
 from .plain_models import METHODS, SETTINGS, is_of_library, is_plain_part
 
 TEXT_CHANGES = ("strip_whitespace", "to_lower", "to_upper", "coerce_numbers_to_str")

@@ -9,10 +9,11 @@ from contextlib import suppress
 from typing import Any
 from uuid import UUID
 
-from ..._internal.arguments import Text, python_scalar, to_bytes, wrong_type
-from ...errors import InvalidRequest, Reason, format_key
-from ..operations import AnyKey
-from .models import ModelMismatch
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.core.language.arguments import Text, python_scalar, to_bytes, wrong_type
+
+from ..._core.model_mismatch import ModelMismatch
+from ...operations import AnyKey
 
 READERS: Mapping[type, Callable[[bytes], Any]] = {
     bytes: bytes,

@@ -7,13 +7,12 @@ from typing import Any
 
 import msgspec
 
+from ..._core.model_mismatch import ModelMismatch
+from .annotations import decoded_class, explained, of_model
+from .computed import StoredComputed, stored_computed
 from .exact_decimals import Place, decimals_of, with_exact_decimals
-from .model_annotations import decoded_class, explained, of_model
-from .model_computed import StoredComputed, stored_computed
-from .model_objects import is_same
 from .models import (
     MODELS_CACHED_MAX,
-    ModelMismatch,
     decoded_by_hook,
     is_pydantic,
     is_pydantic_dataclass,
@@ -24,6 +23,7 @@ from .models import (
     unfit,
 )
 from .nanoseconds import json_to_microseconds, rounds_up
+from .objects import is_same
 
 COMPUTING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 

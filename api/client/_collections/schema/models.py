@@ -21,27 +21,16 @@ import msgspec
 from msgspec import Raw
 from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
 
-from ..._internal.arguments import encodable_scalar, wrong_type
-from ..._internal.documents.json_values import dumped_model, refuse_nat, validated_model
-from ..._internal.values.paths import names_of
-from ...errors import format_key
+from ringhold.api.errors import format_key
+from ringhold.core.language.arguments import encodable_scalar, wrong_type
+from ringhold.core.language.documents.json_values import dumped_model, refuse_nat, validated_model
+from ringhold.core.language.values.paths import names_of
+
+from ..._core.model_mismatch import ModelMismatch
 
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
 """The default of a key of a dictionary. Each library has a marker of its own for fields without a plain default."""
-
-
-class ModelMismatch(ValueError):
-    """A name or a value does not fit a model.
-
-    `field` is the dotted path of the field, or empty if no single one is wrong. `key` is the whole key if a stored
-    record is wrong, and None if an argument is.
-    """
-
-    def __init__(self, message: str, field: str = "", key: bytes | None = None) -> None:
-        super().__init__(message)
-        self.field = field
-        self.key = key
 
 
 @dataclass(frozen=True, slots=True)

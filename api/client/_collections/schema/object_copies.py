@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from .model_objects import SCALARS
 from .models import MODELS_CACHED_MAX, is_attrs, is_model, model_fields
+from .objects import SCALARS
 
 Value = TypeVar("Value")
 

@@ -13,8 +13,9 @@ from typing import Any, TypeAlias
 
 import msgspec
 
-from ..._internal.subclasses import base_values
-from .model_annotations import decoded_class, of_model
+from ringhold.core.language.subclasses import base_values
+
+from .annotations import decoded_class, of_model
 from .models import (
     ModelField,
     computed_fields,

@@ -1,6 +1,6 @@
 """Derives an index's *substitutes* from a model: the earlier names of a field, and its default if a record lacks it.
 
-Only what is known to be the same for all records and processes is declared. model_checks.py finds the records that an
+Only what is known to be the same for all records and processes is declared. checks.py finds the records that an
 index misses for any other reason.
 """
 
@@ -17,13 +17,14 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ..._internal.indexes.index_definitions import IndexDefinition
-from ..._internal.indexes.index_derivation import check_defaults
-from ..._internal.indexes.index_fields import IndexField, PathStep
-from ..._internal.values.paths import escaped_name
-from ...errors import InvalidRequest
-from .model_objects import values_at
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import check_defaults
+from ringhold.core.language.indexes.index_fields import IndexField, PathStep
+from ringhold.core.language.values.paths import escaped_name
+
 from .models import NO_DEFAULT, ModelField, annotation_parts, element_types, has_serializer, is_model, is_pydantic
+from .objects import values_at
 from .plain_models import json_form
 
 CONSTANT_FACTORIES = (str, int, float, bool)

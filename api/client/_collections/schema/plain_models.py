@@ -15,8 +15,8 @@ from uuid import UUID
 
 import msgspec
 
-from ..._internal.subclasses import Exact
-from .model_objects import converted_by_msgspec, is_same
+from ringhold.core.language.subclasses import Exact
+
 from .models import (
     MODELS_CACHED_MAX,
     ModelField,
@@ -31,6 +31,7 @@ from .models import (
     unchecked_json,
 )
 from .object_copies import detached
+from .objects import converted_by_msgspec, is_same
 
 TYPES = (
     *(str, int, float, bool, bytes, Decimal, UUID, Exact.date, Exact.datetime, time, timedelta),

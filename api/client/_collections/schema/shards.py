@@ -16,15 +16,17 @@ from enum import Enum
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 from uuid import UUID
 
-from ..._internal.arguments import Text, check_str, python_scalar, to_bytes
-from ..._internal.indexes.conversions import Conversion, convert_text
-from ..._internal.values.paths import names_of
-from ...errors import InvalidRequest, Reason, format_key
-from ..operations import AnyKey, AnyOf
-from .model_keys import KeyType, key_bytes
-from .model_loading import load_model
-from .model_objects import values_at
-from .models import ModelMismatch, alternatives, has_serializer, is_model, model_fields, path_choices
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.core.language.arguments import Text, check_str, python_scalar, to_bytes
+from ringhold.core.language.indexes.conversions import Conversion, convert_text
+from ringhold.core.language.values.paths import names_of
+
+from ..._core.model_mismatch import ModelMismatch
+from ...operations import AnyKey, AnyOf
+from .keys import KeyType, key_bytes
+from .loading import load_model
+from .models import alternatives, has_serializer, is_model, model_fields, path_choices
+from .objects import values_at
 
 ShardValue: TypeAlias = str | int | UUID | date | Enum
 

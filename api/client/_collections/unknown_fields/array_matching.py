@@ -10,7 +10,8 @@ from typing import Any, TypeVar
 
 from msgspec.json import encode
 
-from ...._internal.documents.precision import is_read_as, rough_forms
+from ringhold.core.language.documents.precision import is_read_as, rough_forms
+
 from .trial_loads import TRIALS_MAX
 
 PAIRS_MAX = 100_000

@@ -11,7 +11,7 @@ from typing import Any, TypeAlias
 
 from msgspec.json import encode
 
-from ..model_objects import Path
+from ..schema.objects import Path
 from .array_matching import grouped
 from .trial_loads import TrialLoads, prefixes
 from .written_parts import WrittenPart

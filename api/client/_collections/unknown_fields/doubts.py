@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from typing_extensions import is_typeddict
 
-from ...._internal import listing
-from ....errors import format_key
+from ringhold.api.errors import format_key
+from ringhold.core.text import listing
+
 from .array_matching import grouped
 from .stored_record import StoredRecord
 from .written_parts import WrittenPart

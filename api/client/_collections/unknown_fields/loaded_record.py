@@ -9,9 +9,10 @@ from typing import Any
 
 import msgspec
 
-from ...._internal.documents.precision import in_type_of
-from ..model_objects import is_same
-from ..models import ModelField, parsed, unchecked_json
+from ringhold.core.language.documents.precision import in_type_of
+
+from ..schema.models import ModelField, parsed, unchecked_json
+from ..schema.objects import is_same
 from .carried_parts import UnknownField, restore_unread
 from .doubts import SKIPPED, Doubt, Problem
 from .given_objects import GivenObject, History

@@ -10,8 +10,9 @@ from typing import Any
 
 import msgspec
 
-from ...._internal.documents.precision import is_read_as, is_respelling
-from ..model_objects import is_same
+from ringhold.core.language.documents.precision import is_read_as, is_respelling
+
+from ..schema.objects import is_same
 from .carried_parts import CarriedPart, SkippedElements, UnknownField
 from .object_snapshots import members_of
 from .written_parts import FieldPath, WrittenPart

@@ -20,7 +20,8 @@ from typing import Any
 
 from msgspec.json import encode
 
-from ...._internal.documents.precision import is_read_as
+from ringhold.core.language.documents.precision import is_read_as
+
 from .array_matching import grouped
 from .handed_out import HandedOut
 from .written_parts import Elements, WrittenPart

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import Any
 
-from ..models import ModelField, parsed
+from ..schema.models import ModelField, parsed
 from .written_parts import SourceDocument, WrittenPart
 
 

@@ -8,10 +8,11 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any
 
-from ...._internal.values.paths import MISSING
-from ....limits import MIB
-from ..model_objects import Path, differences
-from ..models import parsed
+from ringhold.api.limits import MIB
+from ringhold.core.language.values.paths import MISSING
+
+from ..schema.models import parsed
+from ..schema.objects import Path, differences
 
 LOADING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 """What a validator may raise when it is tried on other input than the record."""

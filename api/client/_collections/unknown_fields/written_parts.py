@@ -9,11 +9,11 @@ from typing import Any, TypeAlias, get_args
 import msgspec
 from typing_extensions import is_typeddict
 
-from ...._internal.documents.precision import is_respelling
-from ...._internal.values.paths import MISSING
-from ..exact_decimals import decimals_of, with_exact_decimals
-from ..model_objects import SCALARS, Path, key_text
-from ..models import (
+from ringhold.core.language.documents.precision import is_respelling
+from ringhold.core.language.values.paths import MISSING
+
+from ..schema.exact_decimals import decimals_of, with_exact_decimals
+from ..schema.models import (
     ModelField,
     alternatives,
     attrs_fields,
@@ -30,7 +30,8 @@ from ..models import (
     parsed,
     unchecked_json,
 )
-from ..plain_models import adapter_of_kind
+from ..schema.objects import SCALARS, Path, key_text
+from ..schema.plain_models import adapter_of_kind
 from .array_matching import agrees, grouped, similar_positions, stored_positions
 from .object_snapshots import ARRAYS, members_of
 from .trial_loads import LOADING_ERRORS, TrialLoads

@@ -7,11 +7,12 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any
 
-from ..._internal.documents.json_values import encode_json, to_json_types
-from .model_objects import Path, converted_by_msgspec, differences
-from .model_writes import ModelWriter, OnLoss, limited_value_depth
-from .models import is_model, mismatch
-from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
+from ringhold.core.language.documents.json_values import encode_json, to_json_types
+
+from ..schema.models import is_model, mismatch
+from ..schema.objects import Path, converted_by_msgspec, differences
+from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
+from .writer import ModelWriter, OnLoss, limited_value_depth
 
 
 class CodecWriter(ModelWriter):

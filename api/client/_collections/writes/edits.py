@@ -9,27 +9,28 @@ from typing import Any, Union, get_args, get_origin
 
 import msgspec
 
-from ..._internal.documents.edit_arguments import LIST_KINDS
-from ..._internal.documents.edits import EditKind
-from ..._internal.documents.json_values import encode_json
-from ..._internal.subclasses import Exact
-from ..._internal.values.paths import names_of
-from .model_conditions import ObjectTests
-from .model_descriptors import descriptor_at
-from .model_objects import converted_by_msgspec, is_same, members
-from .models import (
+from ringhold.core.language.documents.edit_arguments import LIST_KINDS
+from ringhold.core.language.documents.edits import EditKind
+from ringhold.core.language.documents.json_values import encode_json
+from ringhold.core.language.subclasses import Exact
+from ringhold.core.language.values.paths import names_of
+
+from ..._core.model_mismatch import ModelMismatch
+from ..queries.conditions import ObjectTests
+from ..schema.descriptors import descriptor_at
+from ..schema.models import (
     MODELS_CACHED_MAX,
     NO_DEFAULT,
     ModelField,
-    ModelMismatch,
     alternatives,
     is_pydantic,
     is_pydantic_dataclass,
     mismatch,
     namesake_problem,
 )
-from .object_copies import detached
-from .plain_models import AMOUNT_MAX, plain_json
+from ..schema.object_copies import detached
+from ..schema.objects import converted_by_msgspec, is_same, members
+from ..schema.plain_models import AMOUNT_MAX, plain_json
 
 CONTAINERS = (list, tuple, set, frozenset)
 BOUNDS = (EditKind.MINIMUM, EditKind.MAXIMUM)

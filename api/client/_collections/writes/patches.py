@@ -15,22 +15,20 @@ from typing import Any, TypeAlias, get_origin
 
 import msgspec
 
-from ..._internal.arguments import check_str, python_scalars, to_bytes, wrong_type
-from ..._internal.documents.edit_arguments import add_edit, given_edits
-from ..._internal.documents.edits import EditKind, check_edits, edits_in
-from ..._internal.subclasses import base_value
-from ..._internal.values.paths import has_escaped_dot, member_named, next_member, written_names
-from ...errors import InvalidRequest
-from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Patch
-from .model_computed import stored_computed
-from .model_edits import ModelEdit, amount_for_cluster, default_of, without_none
-from .model_loading import load_model
-from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
-from .model_writes import ModelWriter, has_json_form, limited_value_depth
-from .models import (
+from ringhold.api.errors import InvalidRequest
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.arguments import check_str, python_scalars, to_bytes, wrong_type
+from ringhold.core.language.documents.edit_arguments import add_edit, given_edits
+from ringhold.core.language.documents.edits import EditKind, check_edits, edits_in
+from ringhold.core.language.subclasses import base_value
+from ringhold.core.language.values.paths import has_escaped_dot, member_named, next_member, written_names
+
+from ..._core.model_mismatch import ModelMismatch
+from ...operations import Patch
+from ..schema.computed import stored_computed
+from ..schema.loading import load_model
+from ..schema.models import (
     ModelField,
-    ModelMismatch,
     alternatives,
     annotation_parts,
     element_types,
@@ -41,9 +39,12 @@ from .models import (
     path_choices,
     unchecked_json,
 )
-from .object_copies import detached
-from .plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json
-from .unknown_fields import History, LoadedRecord, set_field
+from ..schema.object_copies import detached
+from ..schema.objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
+from ..schema.plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json
+from ..unknown_fields import History, LoadedRecord, set_field
+from .edits import ModelEdit, amount_for_cluster, default_of, without_none
+from .writer import ModelWriter, has_json_form, limited_value_depth
 
 Amount: TypeAlias = int | float | Decimal
 

@@ -12,15 +12,15 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 
 import msgspec
 
-from ..._internal.arguments import check_str
-from ..._internal.documents.json_values import INFINITY, missing_values_in
-from ..._internal.documents.untyped_json import limited_patch_depth
-from ...errors import InvalidRequest, Reason
-from .model_loading import load_model, with_computed
-from .model_objects import SEQUENCES, ObjectDifference, Path, changed, differences, dotted, fields_of, is_same, members
-from .models import (
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.core.language.arguments import check_str
+from ringhold.core.language.documents.json_values import INFINITY, missing_values_in
+from ringhold.core.language.documents.untyped_json import limited_patch_depth
+
+from ..._core.model_mismatch import ModelMismatch
+from ..schema.loading import load_model, with_computed
+from ..schema.models import (
     ModelField,
-    ModelMismatch,
     annotation_parts,
     has_serializer,
     is_attrs,
@@ -32,9 +32,20 @@ from .models import (
     unchecked_json,
     unfit,
 )
-from .object_copies import detached
-from .unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord, snapshot_of
-from .unknown_fields.object_snapshots import ARRAYS
+from ..schema.object_copies import detached
+from ..schema.objects import (
+    SEQUENCES,
+    ObjectDifference,
+    Path,
+    changed,
+    differences,
+    dotted,
+    fields_of,
+    is_same,
+    members,
+)
+from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord, snapshot_of
+from ..unknown_fields.object_snapshots import ARRAYS
 
 OnLoss: TypeAlias = Literal["refuse", "allow"]
 """What a write does if it would lose a value, such as that of an excluded field."""

@@ -15,12 +15,15 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ....api._internal.wire.page_token import query_checksum
-from ....api._internal.wire.positions import QueryCursor, edge_after, position_in, token_of
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions
-from ....ring.topology import Topology
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+from ringhold.core.wire.page_token import query_checksum
+from ringhold.core.wire.positions import QueryCursor, edge_after, position_in, token_of
+from ringhold.node.state.statemachine.query_spec import PageLimits
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_from
+from ringhold.ring.access import Permissions
+from ringhold.ring.topology import Topology
+
 from ...query.execution.key_walk import KeyWalk, WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key, plan_checksum
 from ...query.execution.scan_pages import scanned
@@ -28,8 +31,6 @@ from ...query.execution.scatter_gather import ScatterGather
 from ...query.planning.criteria_planning import QueryPlan, check_criteria
 from ...query.planning.planner import Planner
 from ...query.planning.plans import Reading
-from ...statemachine.query_spec import PageLimits
-from ...storage.keyspace import END, Bounds, bounds_from
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

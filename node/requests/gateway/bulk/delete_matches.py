@@ -13,13 +13,17 @@ from itertools import chain, repeat
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.selections import check_whole_index
-from ....api._internal.keys import common_prefixes
-from ....api._internal.wire import page_token
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, Right
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology, group_of_partition
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.selections import check_whole_index
+from ringhold.core.language.keys import common_prefixes
+from ringhold.core.wire import page_token
+from ringhold.node.state.statemachine.query_spec import QuerySpec, selected_entries
+from ringhold.node.state.statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
+from ringhold.node.state.storage.keyspace import END, NOTHING
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...query.execution.counts import can_move
 from ...query.execution.index_pages import page_spec
 from ...query.execution.key_walk import KeyWalk, SweepPosition
@@ -27,9 +31,6 @@ from ...query.execution.pipeline import Pipeline
 from ...query.execution.pipeline_types import QueryContext, QuerySelection, plan_checksum
 from ...query.planning.planner import Planner
 from ...query.planning.plans import Plan, Reading
-from ...statemachine.query_spec import QuerySpec, selected_entries
-from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
-from ...storage.keyspace import END, NOTHING
 from .key_pages import KeyPages, PendingKeys, Recheck
 
 

@@ -11,21 +11,22 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 
-from ....api._internal.wire import page_token
-from ....api._internal.wire.commands import REQUEST_ID_BYTES
-from ....api._internal.wire.positions import position_in, token_of
-from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, owner_of
-from ....ring.topology import Topology, group_of_partition
+from ringhold.api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire import page_token
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.positions import position_in, token_of
+from ringhold.node.state.statemachine.operations import DELETE_RANGE, Command, encode_operation
+from ringhold.node.state.statemachine.query_spec import NO_INDEX
+from ringhold.node.state.statemachine.records import RANGE_KEYS_MAX
+from ringhold.node.state.storage.keyspace import Bounds
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...query.execution.scan_pages import check_selection, selected_keys
 from ...router.outcomes import applied_outcome
 from ...router.router import Router
-from ...statemachine.operations import DELETE_RANGE, Command, encode_operation
-from ...statemachine.query_spec import NO_INDEX
-from ...statemachine.records import RANGE_KEYS_MAX
-from ...storage.keyspace import Bounds
 from .key_pages import read_only_error
 
 PARTITIONS_PER_PAGE = 8

@@ -10,14 +10,15 @@ from typing import Annotated
 import msgspec
 from xxhash import xxh3_128_digest
 
-from ....api._internal.wire.commands import REQUEST_ID_BYTES
-from ....api.errors import Reason, error_for
-from ....ring.topology import Topology
-from ...replication.pending import Applied
+from ringhold.api.errors import Reason, error_for
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.state.statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, OperationResult, Outcome, Verdict
+from ringhold.node.state.statemachine.operations import NOTE, Command, encode_operation
+from ringhold.ring.topology import Topology
+
 from ...router.outcomes import applied_outcome, check_answered, read_outcome
 from ...router.router import Router
-from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, OperationResult, Outcome, Verdict
-from ...statemachine.operations import NOTE, Command, encode_operation
 from ...transactions.plans import group_of_key
 
 ROUNDS_MAX = 64

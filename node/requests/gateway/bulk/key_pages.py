@@ -12,26 +12,33 @@ from typing import Annotated, NamedTuple, TypeAlias
 
 import msgspec
 
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.wire import page_token
-from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ....api._internal.wire.positions import position_in, token_of
-from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
-from ....api.limits import KIB, MIB, Limits
-from ....ring.access import Permissions, owner_of
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology, group_of_partition
+from ringhold.api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
+from ringhold.api.limits import KIB, MIB, Limits
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.wire import page_token
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ringhold.core.wire.positions import position_in, token_of
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.state.reading.queries import FILTERS_MAX
+from ringhold.node.state.statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
+from ringhold.node.state.statemachine.entry_conditions import encode_conditions
+from ringhold.node.state.statemachine.operations import (
+    DELETE_FILTERED,
+    DELETE_MATCHING,
+    PATCH_KINDS,
+    Command,
+    encode_operation,
+)
+from ringhold.node.state.statemachine.patches import encode_filtered
+from ringhold.node.state.statemachine.query_spec import Edges, PageLimits
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...query.execution.key_walk import SweepPosition
-from ...reading.queries import FILTERS_MAX
-from ...replication.pending import Applied
 from ...router.outcomes import applied_outcome
-from ...statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
-from ...statemachine.entry_conditions import encode_conditions
-from ...statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
-from ...statemachine.patches import encode_filtered
-from ...statemachine.query_spec import Edges, PageLimits
-from ...transactions.mutations import refusal_of
-from ...transactions.submitter import Submitter
+from ..mutations import refusal_of
+from ..submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB

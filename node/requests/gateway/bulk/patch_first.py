@@ -17,24 +17,20 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
 
-from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ....api._internal.wire.commands import NO_ANCHOR
-from ....api._internal.wire.hash_tags import home_key_of
-from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
-from ....api.limits import KIB, MIB, Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
-from ....ring.access import Permissions, owner_of
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology
-from ...query.planning.criteria_planning import check_criteria
-from ...query.planning.request_filters import filter_in_time
-from ...router.anchors import first_anchor_ms, lacks_anchor
-from ...router.disk_trials import check_disks
-from ...router.outcomes import applied_outcome
-from ...router.records import fill_record, header_of, unreadable
-from ...statemachine.encoding import decode_row
-from ...statemachine.operations import (
+from ringhold.api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
+from ringhold.api.limits import KIB, MIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1.queries_pb2 import (
+    PatchFirstRequest,
+    PatchFirstResponse,
+    QueryRequest,
+    QueryResponse,
+)
+from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+from ringhold.core.wire.commands import NO_ANCHOR
+from ringhold.core.wire.hash_tags import home_key_of
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.operations import (
     READ,
     Command,
     Condition,
@@ -43,10 +39,20 @@ from ...statemachine.operations import (
     encode_operation,
     encode_transaction,
 )
-from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology
+
+from ...query.planning.criteria_planning import check_criteria
+from ...query.planning.request_filters import filter_in_time
+from ...router.anchors import first_anchor_ms, lacks_anchor
+from ...router.disk_trials import check_disks
+from ...router.outcomes import applied_outcome
+from ...router.records import fill_record, header_of, unreadable
 from ...transactions.plans import group_of_key
-from ...transactions.submitter import Submitter
+from ..mutations import checked_ttl, refusal_of, requested_edits
 from ..patch_names import check_accepted_before, names_refusal
+from ..submitter import Submitter
 from .first_notes import ROUNDS_MAX, Note, Notes, RecordChoice, has_lost
 from .key_pages import KeyPages
 

@@ -13,24 +13,25 @@ from typing import Annotated
 import msgspec
 from xxhash import xxh3_128_digest
 
-from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.wire import page_token
-from ....api._internal.wire.commands import REQUEST_ID_BYTES
-from ....api._internal.wire.positions import position_in, token_of
-from ....api._internal.wire.status import to_operation_error
-from ....api.errors import InvalidRequest, Reason, error_for
-from ....api.proto.ringhold.v1 import queries_pb2
-from ....ring.access import Permissions, owner_of
-from ....ring.topology import Topology
+from ringhold.api.errors import InvalidRequest, Reason, error_for
+from ringhold.api.proto.ringhold.v1 import queries_pb2
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.wire import page_token
+from ringhold.core.wire.commands import REQUEST_ID_BYTES
+from ringhold.core.wire.positions import position_in, token_of
+from ringhold.core.wire.status import to_operation_error
+from ringhold.node.state.statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
+from ringhold.node.state.statemachine.operations import CHECK, EDIT, Command, encode_operation
+from ringhold.ring.access import Permissions, owner_of
+from ringhold.ring.topology import Topology
+
 from ...query.execution.key_walk import WalkPosition, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key
 from ...query.execution.scatter_gather import ScatterGather
 from ...query.planning.criteria_planning import asked_groups, check_criteria
 from ...query.planning.planner import Planner
 from ...router.outcomes import applied_outcome, read_outcome
-from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
-from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
-from ...transactions.mutations import checked_ttl, refusal_of, requested_edits
+from ..mutations import checked_ttl, refusal_of, requested_edits
 from ..patch_names import names_refusal
 from .key_pages import KeyPages, PendingKeys, Recheck
 

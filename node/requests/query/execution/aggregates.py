@@ -6,18 +6,19 @@ other queries wait.
 
 from functools import partial
 
-from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
-from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.wire import page_token
-from ....api._internal.wire.positions import token_of
-from ....api.errors import Reason
-from ....api.limits import KIB, Limits, too_large
-from ....api.proto.ringhold.v1 import queries_pb2
-from ....ring.access import Permissions
-from ....ring.feature_levels import CLOCK_PERIODS_LEVEL
-from ....ring.topology import Topology
-from ...statemachine.levels import not_enabled
-from ...statemachine.query_spec import AggregateSpec
+from ringhold.api.errors import Reason
+from ringhold.api.limits import KIB, Limits, too_large
+from ringhold.api.proto.ringhold.v1 import queries_pb2
+from ringhold.core.language.aggregates.aggregations import check_sizes, decode_aggregation
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.wire import page_token
+from ringhold.core.wire.positions import token_of
+from ringhold.node.state.statemachine.levels import not_enabled
+from ringhold.node.state.statemachine.query_spec import AggregateSpec
+from ringhold.ring.access import Permissions
+from ringhold.ring.feature_levels import CLOCK_PERIODS_LEVEL
+from ringhold.ring.topology import Topology
+
 from ..large_queries import QueryWeight
 from ..planning.criteria_planning import QueryPlan, check_criteria
 from ..planning.planner import Planner

@@ -16,15 +16,16 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, TypeAlias
 
-from ....api._internal.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
-from ....api._internal.wire.coalescing import CoalescingState, LookupGroup, observe
-from ....api._internal.wire.merge import matches_in
-from ....api._internal.wire.stored_rows import STORED_FORMAT
-from ....api.errors import TRANSIENT_ERRORS, RingholdError
-from ....api.limits import Limits
-from ....ring.access import Permissions, Right
-from ...runtime.clock import Clock
-from ...runtime.event_loop import next_iteration
+from ringhold.api.errors import TRANSIENT_ERRORS, RingholdError
+from ringhold.api.limits import Limits
+from ringhold.core.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
+from ringhold.core.wire.coalescing import CoalescingState, LookupGroup, observe
+from ringhold.core.wire.merge import matches_in
+from ringhold.core.wire.stored_rows import STORED_FORMAT
+from ringhold.node.base.runtime.clock import Clock
+from ringhold.node.base.runtime.event_loop import next_iteration
+from ringhold.ring.access import Permissions, Right
+
 from ..large_queries import QueryWeight
 
 RunQuery: TypeAlias = Callable[[Any, float, Permissions | None, QueryWeight | None], Awaitable[Any]]

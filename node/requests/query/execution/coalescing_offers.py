@@ -3,7 +3,8 @@
 The response to a coalesced query is divided by value, so the plan must find and tell apart the matches of any values.
 """
 
-from ....api._internal.filters.conditions import Compare, OneOf
+from ringhold.core.language.filters.conditions import Compare, OneOf
+
 from .pipeline_types import QueryContext, QuerySelection
 
 

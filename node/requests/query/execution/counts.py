@@ -25,17 +25,18 @@ from typing import Annotated, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.aggregates.aggregations import Aggregation
-from ....api._internal.wire import page_token
-from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
-from ....api._internal.wire.page_token import GROUP_BYTES
-from ....api._internal.wire.positions import Natural, position_in, token_of
-from ....api.limits import KIB
-from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
-from ...reading.pair_counts import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
+from ringhold.api.limits import KIB
+from ringhold.core.language.aggregates.aggregations import Aggregation
+from ringhold.core.wire import page_token
+from ringhold.core.wire.merge import MATCH_OVERHEAD_BYTES
+from ringhold.core.wire.page_token import GROUP_BYTES
+from ringhold.core.wire.positions import Natural, position_in, token_of
+from ringhold.node.state.reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
+from ringhold.node.state.reading.pair_counts import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
+from ringhold.node.state.statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
+from ringhold.node.state.storage.keyspace import bounds_after
+
 from ...router.records import incomplete_error
-from ...statemachine.query_spec import AggregateSpec, CountProgress, QuerySpec
-from ...storage.keyspace import bounds_after
 from ..leader.readable_groups import max_behind_ms
 from .pipeline_types import QueryContext, QueryResult, QuerySelection
 from .scatter_gather import GatheredPage, ScatterGather

@@ -9,10 +9,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ....api._internal.wire import page_token
-from ...reading.continued_counts import BY_SCANNING, BY_SORTING
+from ringhold.core.wire import page_token
+from ringhold.node.state.reading.continued_counts import BY_SCANNING, BY_SORTING
+from ringhold.node.state.statemachine.query_spec import WHOLE_PAIR, CountProgress
+
 from ...router.records import incomplete_error
-from ...statemachine.query_spec import WHOLE_PAIR, CountProgress
 from .key_walk import WalkPosition
 from .pipeline_types import QueryContext, QuerySelection
 from .scatter_gather import ScatterGather

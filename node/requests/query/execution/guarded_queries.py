@@ -15,12 +15,15 @@ from itertools import groupby
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.text_times import may_have_time
-from ....api._internal.slicing import Sliced
-from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
-from ....api._internal.wire.positions import QueryCursor
-from ....api._internal.wire.read_tokens import (
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import KIB, Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.text_times import may_have_time
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.wire.merge import Match, NodeMatches, response_bytes
+from ringhold.core.wire.positions import QueryCursor
+from ringhold.core.wire.read_tokens import (
     EXAMINED_BYTES_MAX,
     EXAMINED_MAX,
     TOKEN_BYTES_MAX,
@@ -31,21 +34,27 @@ from ....api._internal.wire.read_tokens import (
     stripe_of,
     tag_of_shard,
 )
-from ....api._internal.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import KIB, Limits
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions
-from ....ring.topology import Topology
-from ...reading.queries import RANGES_MAX, projected
+from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
+from ringhold.node.base.runtime.event_loop import next_idle_slice
+from ringhold.node.base.runtime.slices import ITEM_WORK, with_pauses
+from ringhold.node.state.reading.queries import RANGES_MAX, projected
+from ringhold.node.state.statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
+from ringhold.node.state.statemachine.query_spec import (
+    NO_INDEX,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Sorting,
+    Source,
+)
+from ringhold.node.state.statemachine.range_checks import PartitionDigests
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
+from ringhold.ring.access import Permissions
+from ringhold.ring.topology import Topology
+
 from ...router.records import fill_record, is_stale
 from ...router.response_memory import ResponseMemory, ResponseReservation
-from ...runtime.event_loop import next_idle_slice
-from ...runtime.slices import ITEM_WORK, with_pauses
-from ...statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
-from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
-from ...statemachine.range_checks import PartitionDigests
-from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
 from ...transactions.turns import TransactionTurns
 from ..leader.sorting import AbsentFields, sorted_query
 from ..planning.criteria_planning import Preferences, QueryPlan

@@ -15,20 +15,21 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.index_values import split_fields, without_directions
-from ....api._internal.keys import common_prefixes
-from ....api._internal.wire import page_token
-from ....api._internal.wire.claims import whole_values
-from ....api._internal.wire.merge import Match
-from ....api._internal.wire.positions import position_in, token_of
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, Right
-from ....ring.topology import Topology
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.index_values import split_fields, without_directions
+from ringhold.core.language.keys import common_prefixes
+from ringhold.core.wire import page_token
+from ringhold.core.wire.claims import whole_values
+from ringhold.core.wire.merge import Match
+from ringhold.core.wire.positions import position_in, token_of
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
+from ringhold.node.state.storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import Topology
+
 from ...router.records import fill_record
-from ...statemachine.encoding import decode_row
-from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
-from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
 from ..large_queries import QueryWeight
 from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of

@@ -11,14 +11,23 @@ from typing import Annotated
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.keys import common_prefixes
-from ....api._internal.wire import page_token
-from ....api._internal.wire.hash_tags import has_hash_tag
-from ....api._internal.wire.merge import Page, truncate_to_bytes
-from ....api._internal.wire.positions import Natural
-from ....api.proto.ringhold.v1 import queries_pb2
-from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
-from ...storage.keyspace import END, bounds_after, keys_with_prefix
+from ringhold.api.proto.ringhold.v1 import queries_pb2
+from ringhold.core.language.keys import common_prefixes
+from ringhold.core.wire import page_token
+from ringhold.core.wire.hash_tags import has_hash_tag
+from ringhold.core.wire.merge import Page, truncate_to_bytes
+from ringhold.core.wire.positions import Natural
+from ringhold.node.state.statemachine.query_spec import (
+    NO_INDEX,
+    Edges,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+    selected_entries,
+)
+from ringhold.node.state.storage.keyspace import END, bounds_after, keys_with_prefix
+
 from ..planning.criteria_planning import QueryPlan
 from ..planning.plans import Reading
 from .pipeline_types import QuerySelection, by_criteria

@@ -8,9 +8,9 @@ The planner derives ranges of ordinary values, and maps them to that encoding la
 docs/internals/formats.md#descending-values.
 """
 
-from ....api._internal.indexes.index_values import ascending_value, descending_value
-from ....api._internal.wire.page_token import damaged_token
-from ...storage.keyspace import END, make_pair, split_pair
+from ringhold.core.language.indexes.index_values import ascending_value, descending_value
+from ringhold.core.wire.page_token import damaged_token
+from ringhold.node.state.storage.keyspace import END, make_pair, split_pair
 
 GROWTH_MAX = 4
 """A mirrored pair is at most about this many times as large: escaping can triple it, and the key is repeated."""

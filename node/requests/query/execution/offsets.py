@@ -7,11 +7,12 @@ of the offset. A collection that rechecks objects skips them in the client inste
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from ....api._internal.wire.merge import Page
-from ....api._internal.wire.positions import OFFSET_MAX, edge_after
-from ....api.limits import Limits
-from ...statemachine.query_spec import Output, QuerySpec
-from ...storage.keyspace import bounds_after
+from ringhold.api.limits import Limits
+from ringhold.core.wire.merge import Page
+from ringhold.core.wire.positions import OFFSET_MAX, edge_after
+from ringhold.node.state.statemachine.query_spec import Output, QuerySpec
+from ringhold.node.state.storage.keyspace import bounds_after
+
 from ..planning.selection_ranges import invalid
 from .pipeline_types import QueryResult
 

@@ -14,14 +14,15 @@ answers another call.
 
 from functools import lru_cache, partial
 
-from ....api._internal.indexes.selections import has_shares
-from ....api._internal.wire.merge import Page
-from ....api.errors import InvalidRequest, Reason, error_for
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions, Right
-from ....ring.topology import partition_of_group
+from ringhold.api.errors import InvalidRequest, Reason, error_for
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.indexes.selections import has_shares
+from ringhold.core.wire.merge import Page
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import partition_of_group
+
 from ...router.records import is_stale
-from ...statemachine.query_spec import QuerySpec
 from ..large_queries import NoTurn
 from ..leader.readable_groups import without
 from ..planning.plans import PageRequest, groups_of

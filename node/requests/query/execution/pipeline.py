@@ -21,13 +21,14 @@ See docs/internals/query-execution.md.
 from collections import Counter
 from itertools import chain
 
-from ....api._internal.wire.merge import Page
-from ....api._internal.wire.positions import position_in, token_of
-from ...reading.pair_counts import counted_values
-from ...replication.pending import keys_locked
-from ...runtime.slices import with_pauses
-from ...statemachine.query_spec import QuerySpec, Sorting
-from ...storage.keyspace import END, bounds_after
+from ringhold.core.wire.merge import Page
+from ringhold.core.wire.positions import position_in, token_of
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.cluster.replication.pending import keys_locked
+from ringhold.node.state.reading.pair_counts import counted_values
+from ringhold.node.state.statemachine.query_spec import QuerySpec, Sorting
+from ringhold.node.state.storage.keyspace import END, bounds_after
+
 from ...transactions.local_claims import LocalClaims
 from ..leader.readable_groups import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort

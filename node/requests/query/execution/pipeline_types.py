@@ -5,15 +5,16 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
-from ....api._internal.wire.hash_tags import has_hash_tag, tag_of
-from ....api._internal.wire.merge import NodeMatches, Page
-from ....api._internal.wire.page_token import query_checksum
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions, Right
-from ....ring.topology import Topology
-from ...reading.pair_counts import IndexCount
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.wire.hash_tags import has_hash_tag, tag_of
+from ringhold.core.wire.merge import NodeMatches, Page
+from ringhold.core.wire.page_token import query_checksum
+from ringhold.node.state.reading.pair_counts import IndexCount
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import Topology
+
 from ..planning.criteria_planning import QueryPlan
 from ..planning.plans import Plan, Reading
 from .scatter_gather import GatheredPage

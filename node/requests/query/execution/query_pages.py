@@ -16,13 +16,16 @@ from itertools import count
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.values.paths import path_text
-from ....api._internal.wire import page_token
-from ....api._internal.wire.merge import Match
-from ....api._internal.wire.positions import (
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.values.paths import path_text
+from ringhold.core.wire import page_token
+from ringhold.core.wire.merge import Match
+from ringhold.core.wire.positions import (
     SORTED_PAGE_ITEMS_MAX,
     Choice,
     QueryCursor,
@@ -33,17 +36,15 @@ from ....api._internal.wire.positions import (
     set_choice,
     token_of,
 )
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions
-from ....ring.topology import Topology
-from ...reading.projection import PATHS_MAX
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.state.reading.projection import PATHS_MAX
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.query_spec import Output, QuerySpec, Sorting
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_from
+from ringhold.ring.access import Permissions
+from ringhold.ring.topology import Topology
+
 from ...router.records import fill_record, is_stale
-from ...runtime.slices import with_pauses
-from ...statemachine.encoding import decode_row
-from ...statemachine.query_spec import Output, QuerySpec, Sorting
-from ...storage.keyspace import END, Bounds, bounds_from
 from ..large_queries import QueryWeight
 from ..leader.refinements import INDEX_HAS_GAPS
 from ..planning.covered_filters import is_covered

@@ -3,15 +3,16 @@
 from collections.abc import Callable, Sequence
 from typing import TypeAlias, TypeVar
 
-from ....api._internal.indexes.time_zones import abbreviated
-from ....api._internal.wire.merge import Match
-from ....api._internal.wire.page_token import share_checksum
-from ....api._internal.wire.stored_rows import STORED_FORMAT
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.topology import Topology, partition_of_group
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.indexes.time_zones import abbreviated
+from ringhold.core.wire.merge import Match
+from ringhold.core.wire.page_token import share_checksum
+from ringhold.core.wire.stored_rows import STORED_FORMAT
+from ringhold.node.base.runtime.slices import ITEM_WORK, in_portions, with_pauses
+from ringhold.node.state.statemachine.encoding import without_derived
+from ringhold.ring.topology import Topology, partition_of_group
+
 from ...router.records import incomplete_error
-from ...runtime.slices import ITEM_WORK, in_portions, with_pauses
-from ...statemachine.encoding import without_derived
 from ..planning.criteria_planning import QueryPlan
 from ..planning.field_bounds import Scope
 from ..planning.index_advice import advice_on

@@ -8,19 +8,20 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from ....api._internal.wire import page_token
-from ....api._internal.wire.hash_tags import tagged_key
-from ....api._internal.wire.merge import Match
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits, too_large
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology, group_of_partition
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import Limits, too_large
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire import page_token
+from ringhold.core.wire.hash_tags import tagged_key
+from ringhold.core.wire.merge import Match
+from ringhold.node.base.runtime.slices import ITEM_WORK
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.state.storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...router.records import fill_record
-from ...runtime.slices import ITEM_WORK
-from ...statemachine.encoding import decode_row
-from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
-from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
 from ..large_queries import QueryWeight
 from ..planning.plans import Plan, groups_of, reading_of
 from ..planning.request_filters import filter_of

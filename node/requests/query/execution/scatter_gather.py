@@ -17,19 +17,20 @@ from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 
 from msgspec.structs import replace
 
-from ....api._internal.slicing import per_slice
-from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
-from ....api.limits import Limits
-from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
-from ...reading.pair_counts import GroupCount
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
+from ringhold.core.language.slicing import per_slice
+from ringhold.core.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
+from ringhold.node.base.runtime.event_loop import next_slice
+from ringhold.node.state.reading.pair_counts import GroupCount
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+
 from ...router.failures import UNANSWERED
 from ...router.records import incomplete_error
 from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...router.retries import LostReplicas, no_healthy_replica
 from ...router.router import Router
 from ...router.scatter import Question, Refusals, ask_leaders, by_leader
-from ...runtime.event_loop import next_slice
-from ...statemachine.query_spec import QuerySpec
 from ..large_queries import ReadStopped
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer
 from ..leader.readable_groups import max_behind_ms

@@ -9,17 +9,18 @@ from collections.abc import Iterator, Sequence
 from functools import reduce
 from operator import and_
 
-from ....api._internal.filters.conditions import And, Condition, Exists, Not, Or
-from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.indexes.sort_orders import notation_advice
-from ....api._internal.indexes.text_times import check_order_of_times
-from ....api._internal.values.paths import Path, names_of, path_text
-from ....api._internal.wire.merge import Match, NodeMatches
-from ....api.errors import TRANSIENT_ERRORS
-from ....api.proto.ringhold.v1.kv_pb2 import ScanRequest
-from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
-from ....ring.topology import Topology
-from ...statemachine.encoding import value_in_row
+from ringhold.api.errors import TRANSIENT_ERRORS
+from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
+from ringhold.core.language.filters.conditions import And, Condition, Exists, Not, Or
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.sort_orders import notation_advice
+from ringhold.core.language.indexes.text_times import check_order_of_times
+from ringhold.core.language.values.paths import Path, names_of, path_text
+from ringhold.core.wire.merge import Match, NodeMatches
+from ringhold.node.state.statemachine.encoding import value_in_row
+from ringhold.ring.topology import Topology
+
 from ..planning.selection_ranges import invalid
 from ..planning.sort_planning import AS_WRITTEN, PlannedSort
 from .pipeline import Pipeline

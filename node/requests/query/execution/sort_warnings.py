@@ -2,9 +2,10 @@
 
 from collections.abc import Sequence
 
-from ....api._internal.indexes.sort_orders import GAP_CAUSES, SCANS_AFTER_INDEX
-from ....api._internal.wire.merge import NodeMatches
-from ...statemachine.query_spec import Sorting
+from ringhold.core.language.indexes.sort_orders import GAP_CAUSES, SCANS_AFTER_INDEX
+from ringhold.core.wire.merge import NodeMatches
+from ringhold.node.state.statemachine.query_spec import Sorting
+
 from ..leader.sorting import share_of_limits
 from ..planning.index_advice import range_advice
 from ..planning.sort_planning import PlannedSort

@@ -10,14 +10,15 @@ from typing import NamedTuple, Self
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ....api._internal.wire import page_token
-from ....api._internal.wire.positions import position_in
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
-from ....ring.topology import partition_of_group
-from ...reading.pair_counts import GroupCount
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
+from ringhold.core.wire import page_token
+from ringhold.core.wire.positions import position_in
+from ringhold.node.state.reading.pair_counts import GroupCount
+from ringhold.node.state.statemachine.query_spec import AggregateSpec
+from ringhold.ring.topology import partition_of_group
+
 from ...router.records import incomplete_error
-from ...statemachine.query_spec import AggregateSpec
 from ..planning.plans import Plan, Reading
 from .scatter_gather import PAGES_GATHERED_MAX, GatheredPage, ScatterGather
 

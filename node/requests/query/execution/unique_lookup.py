@@ -13,21 +13,22 @@ from contextlib import nullcontext
 from functools import partial
 from typing import TypeAlias
 
-from ....api._internal.documents.json_texts import has_many_values
-from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
-from ....api._internal.wire.merge import NodeMatches, Page
-from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
-from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
-from ....ring.access import Right
-from ...peers.exchange import RequestLost
-from ...reading.queries import RowsDamaged, meets, projected
-from ...replication.pending import NotLeader, keys_locked
+from ringhold.api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
+from ringhold.core.language.documents.json_texts import has_many_values
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX
+from ringhold.core.wire.merge import NodeMatches, Page
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.cluster.peers.exchange import RequestLost
+from ringhold.node.cluster.replication.pending import NotLeader, keys_locked
+from ringhold.node.state.reading.queries import RowsDamaged, meets, projected
+from ringhold.node.state.statemachine.encoding import value_in_row
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.keyspace import END, Bounds, escape, leading_fields
+from ringhold.ring.access import Right
+
 from ...router.records import unreadable
 from ...router.router import LeaderAttempt
-from ...runtime.slices import with_pauses
-from ...statemachine.encoding import value_in_row
-from ...statemachine.query_spec import QuerySpec
-from ...storage.keyspace import END, Bounds, escape, leading_fields
 from ...transactions.claims import group_of_claim
 from ...transactions.local_claims import NOT_DECLARED, LocalClaims, UniqueLookup, ValueHolder
 from ..planning.plans import Plan, Reading, probe_of

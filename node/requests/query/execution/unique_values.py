@@ -12,14 +12,15 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from ....api._internal.keys import prefix_end
-from ....api._internal.wire.merge import Match, NodeMatches, Page, merge_page
-from ...replication.pending import keys_locked
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.wire.merge import Match, NodeMatches, Page, merge_page
+from ringhold.node.cluster.replication.pending import keys_locked
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES, split_indexes
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_from, escape, fixed_fields, leading_fields
+
 from ...router.records import unreadable
 from ...router.router import Router
-from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
-from ...statemachine.query_spec import QuerySpec
-from ...storage.keyspace import END, Bounds, bounds_from, escape, fixed_fields, leading_fields
 from ...transactions.plans import group_of_key
 from .pipeline_types import QueryContext, QuerySelection
 from .unique_lookup import UniqueLookups, stored_value

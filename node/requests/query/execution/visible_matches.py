@@ -7,12 +7,12 @@ that takes too long, the page ends early. See docs/operate/security.md.
 
 from collections.abc import Awaitable, Callable
 
-from ....api._internal.keys import prefix_end
-from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes
-from ...reading.queries import has_key_prefix
-from ...runtime.clock import Clock
-from ...statemachine.query_spec import QuerySpec
-from ...storage.keyspace import END, bounds_after, make_pair, split_pair
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.wire.merge import Match, Page, response_bytes, truncate_to_bytes
+from ringhold.node.base.runtime.clock import Clock
+from ringhold.node.state.reading.queries import has_key_prefix
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.keyspace import END, bounds_after, make_pair, split_pair
 
 SKIPPING_S_MAX = 1.0
 """After this time a page ends, full or not (P12). Lower: short pages reveal smaller numbers of hidden entries."""

@@ -12,13 +12,13 @@ from math import sqrt
 
 from msgspec.structs import replace
 
-from ....api._internal.slicing import per_slice
-from ....api.limits import KIB
-from ...reading import aggregates
-from ...reading.pair_counts import COUNTED_PAIR_WORK
-from ...reading.queries import BYTES_PER_SCAN
-from ...statemachine.query_spec import QuerySpec, Source, TestedRecords
-from ...storage.engine import EngineView
+from ringhold.api.limits import KIB
+from ringhold.core.language.slicing import per_slice
+from ringhold.node.state.reading import aggregates
+from ringhold.node.state.reading.pair_counts import COUNTED_PAIR_WORK
+from ringhold.node.state.reading.queries import BYTES_PER_SCAN
+from ringhold.node.state.statemachine.query_spec import QuerySpec, Source, TestedRecords
+from ringhold.node.state.storage.engine import EngineView
 
 SORTED_RECORD_WORK = 2 * KIB
 """What a sort spends on each match, at least."""

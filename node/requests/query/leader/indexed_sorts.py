@@ -9,8 +9,10 @@ from collections.abc import Container, Sequence
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.index_definitions import FIELDS_MAX
-from ....api._internal.indexes.index_values import (
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.limits import MIB
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_values import (
     COMPOUND,
     ESCAPED_ZERO,
     FIELD_END,
@@ -21,16 +23,23 @@ from ....api._internal.indexes.index_values import (
     join_fields,
     with_directions,
 )
-from ....api._internal.indexes.sort_values import sort_value_of
-from ....api._internal.keys import prefix_end
-from ....api._internal.slicing import WORK_PER_STEP, Sliced
-from ....api._internal.wire.merge import Match, NodeMatches
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import MIB
-from ...reading.queries import PAIR_WORK, SEEK_WORK
-from ...statemachine.encoding import ROW_HEAD_BYTES, split_valid_indexes
-from ...statemachine.query_spec import NO_INDEX, Output, QuerySpec, RecordTest, SortIndex, Sorting, Source
-from ...storage.keyspace import END, Bounds, bounds_after, escape, keys_with_prefix
+from ringhold.core.language.indexes.sort_values import sort_value_of
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.slicing import WORK_PER_STEP, Sliced
+from ringhold.core.wire.merge import Match, NodeMatches
+from ringhold.node.state.reading.queries import PAIR_WORK, SEEK_WORK
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES, split_valid_indexes
+from ringhold.node.state.statemachine.query_spec import (
+    NO_INDEX,
+    Output,
+    QuerySpec,
+    RecordTest,
+    SortIndex,
+    Sorting,
+    Source,
+)
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_after, escape, keys_with_prefix
+
 from .sorting import Read, SortedPage, check_work, too_many_to_sort
 
 AFTER_ALL_FIELDS = b"\xff" * (len(NULL_FIELD) * FIELDS_MAX)

@@ -6,7 +6,8 @@ Without its view, a count starts the partition over. See docs/internals/query-ex
 import asyncio
 from typing import NamedTuple
 
-from ...storage.engine import EngineView
+from ringhold.node.state.storage.engine import EngineView
+
 from .readable_groups import ViewedGroups
 
 KEPT_VIEWS_MAX = 16

@@ -13,8 +13,9 @@ import asyncio
 from collections.abc import Sequence
 from math import inf
 
-from ...statemachine.query_spec import QuerySpec
-from ...storage.engine import EngineView
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.engine import EngineView
+
 from ..large_queries import ReadStopped
 from .forecasts import Forecast
 from .prefetching import Pause

@@ -25,26 +25,27 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from ....api._internal.slicing import Sliced, per_slice
-from ....api._internal.wire.merge import NodeMatches, response_bytes
-from ....api.errors import Overloaded, Reason
-from ....ring.topology import group_of_partition
-from ...reading.aggregates import NodeAggregate, aggregate_in_slices
-from ...reading.assumed_indexes import CatalogDiffers, check_assumed, is_as_assumed, with_public_names
-from ...reading.continued_counts import BY_INDEX, count_index
-from ...reading.filtered_queries import filtered_count, filtered_query
-from ...reading.pair_counts import GroupCount, NodeCounts, count_in_slices
-from ...reading.queries import ReadTimes, RowsDamaged, query_in_slices
-from ...reading.united_indexes import read_as_one
-from ...replication.groups import Groups
-from ...replication.replicas import ReplicaSet
-from ...runtime.backlog_limit import BacklogLimit
-from ...runtime.event_loop import next_idle_slice, next_slice
-from ...runtime.slices import with_pauses
-from ...runtime.supervisor import Supervisor
-from ...statemachine.catalog import outline_of
-from ...statemachine.query_spec import QuerySpec
-from ...storage.engine import EngineView, ViewClosed
+from ringhold.api.errors import Overloaded, Reason
+from ringhold.core.language.slicing import Sliced, per_slice
+from ringhold.core.wire.merge import NodeMatches, response_bytes
+from ringhold.node.base.runtime.backlog_limit import BacklogLimit
+from ringhold.node.base.runtime.event_loop import next_idle_slice, next_slice
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.state.reading.aggregates import NodeAggregate, aggregate_in_slices
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers, check_assumed, is_as_assumed, with_public_names
+from ringhold.node.state.reading.continued_counts import BY_INDEX, count_index
+from ringhold.node.state.reading.filtered_queries import filtered_count, filtered_query
+from ringhold.node.state.reading.pair_counts import GroupCount, NodeCounts, count_in_slices
+from ringhold.node.state.reading.queries import ReadTimes, RowsDamaged, query_in_slices
+from ringhold.node.state.reading.united_indexes import read_as_one
+from ringhold.node.state.statemachine.catalog import outline_of
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.engine import EngineView, ViewClosed
+from ringhold.ring.topology import group_of_partition
+
 from ..large_queries import ReadStopped
 from .forecasts import with_progress
 from .indexed_sorts import indexed_sort

@@ -20,17 +20,17 @@ A *place* is the position of a field in the index. See docs/internals/query-exec
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
-from ....api._internal.indexes.index_values import COMPOUND, join_fields
-from ....api._internal.keys import prefix_end
-from ....api._internal.slicing import Sliced
-from ...reading.queries import RANGES_MAX
-from ...reading.united_indexes import united_ranges
-from ...statemachine.array_fields import field_number
-from ...statemachine.catalog import Outline
-from ...statemachine.query_spec import QuerySpec, Source
-from ...storage.keyspace import (
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_definitions import FIRST_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_values import COMPOUND, join_fields
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.slicing import Sliced
+from ringhold.node.state.reading.queries import RANGES_MAX
+from ringhold.node.state.reading.united_indexes import united_ranges
+from ringhold.node.state.statemachine.array_fields import field_number
+from ringhold.node.state.statemachine.catalog import Outline
+from ringhold.node.state.statemachine.query_spec import QuerySpec, Source
+from ringhold.node.state.storage.keyspace import (
     END,
     ESCAPED_FIELD_END,
     ESCAPED_NULL,
@@ -41,6 +41,7 @@ from ...storage.keyspace import (
     fixed_fields,
     leading_fields,
 )
+
 from ..planning.field_bounds import ANY_VALUE, Scope, Values
 from ..planning.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
 

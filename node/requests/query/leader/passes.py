@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Callable, Hashable
 from typing import Generic, TypeVar
 
-from ...storage.engine import EngineView
+from ringhold.node.state.storage.engine import EngineView
 
 Wanted = TypeVar("Wanted", bound=Hashable)
 Checked = TypeVar("Checked")

@@ -8,11 +8,11 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from ....api._internal.slicing import NEEDS_PAUSE, Sliced
-from ....api.limits import MIB
-from ...statemachine.query_spec import QuerySpec
-from ...storage.cold_reads import ColdReadDetector
-from ...storage.engine import Engine
+from ringhold.api.limits import MIB
+from ringhold.core.language.slicing import NEEDS_PAUSE, Sliced
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.cold_reads import ColdReadDetector
+from ringhold.node.state.storage.engine import Engine
 
 PREFETCHED_BYTES_MAX = MIB
 """The most that one pause prefetches. A page may have room for only the first of many large records."""

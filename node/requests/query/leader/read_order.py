@@ -16,7 +16,8 @@ from math import sqrt
 from operator import attrgetter
 from typing import NamedTuple, Protocol
 
-from ...runtime.event_loop import has_loop_turn
+from ringhold.node.base.runtime.event_loop import has_loop_turn
+
 from .prefetching import Pause
 
 OLDEST_EVERY = 3

@@ -12,14 +12,14 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from ...reading.queries import ReadTimes
-from ...replication.groups import Groups
-from ...replication.pending import NotLeader
-from ...replication.replicas import ReplicaSet
-from ...statemachine.array_fields import ArrayFields
-from ...statemachine.catalog import Outline
-from ...statemachine.records import RecordStateMachine
-from ...storage.checksums import Damaged
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.cluster.replication.replicas import ReplicaSet
+from ringhold.node.state.reading.queries import ReadTimes
+from ringhold.node.state.statemachine.array_fields import ArrayFields
+from ringhold.node.state.statemachine.catalog import Outline
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.storage.checksums import Damaged
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""

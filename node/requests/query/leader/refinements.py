@@ -7,10 +7,11 @@ docs/reference/query-planning.md.
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.sort_orders import GAP_CAUSES
-from ....api.errors import InvalidRequest, Reason
-from ...runtime.slices import with_pauses
-from ...statemachine.query_spec import QuerySpec
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.core.language.indexes.sort_orders import GAP_CAUSES
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
 from .narrowing import narrowed

@@ -13,8 +13,8 @@ from contextlib import suppress
 from math import inf
 from typing import Any, Generic, TypeAlias, TypeVar
 
-from ....api.limits import MIB
-from ...runtime.supervisor import Supervisor
+from ringhold.api.limits import MIB
+from ringhold.node.base.runtime.supervisor import Supervisor
 
 Answer = TypeVar("Answer")
 

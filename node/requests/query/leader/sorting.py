@@ -12,20 +12,21 @@ from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
-from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.indexes.field_values import NotIndexable, Row
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.indexes.sort_values import sort_values
-from ....api._internal.slicing import WORK_PER_STEP, Sliced, Surcharge
-from ....api._internal.values.paths import path_text
-from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
-from ....api.errors import InvalidRequest, Reason, error_for, format_key
-from ....api.limits import MIB
-from ...reading.queries import SEEK_WORK, projected
-from ...statemachine.cost import Cost
-from ...statemachine.encoding import value_in_row
-from ...statemachine.query_spec import Output, QuerySpec, Sorting
-from ...storage.keyspace import END, bounds_after, make_pair
+from ringhold.api.errors import InvalidRequest, Reason, error_for, format_key
+from ringhold.api.limits import MIB
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.field_values import NotIndexable, Row
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.sort_values import sort_values
+from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, Surcharge
+from ringhold.core.language.values.paths import path_text
+from ringhold.core.wire.merge import Match, NodeMatches, response_bytes
+from ringhold.node.state.reading.queries import SEEK_WORK, projected
+from ringhold.node.state.statemachine.cost import Cost
+from ringhold.node.state.statemachine.encoding import value_in_row
+from ringhold.node.state.statemachine.query_spec import Output, QuerySpec, Sorting
+from ringhold.node.state.storage.keyspace import END, bounds_after, make_pair
+
 from ..planning.field_bounds import ANY_VALUE, Scope, Values, values_of
 from ..planning.index_choice import excludes_null, own_path
 

@@ -4,12 +4,13 @@ A count then needs no records. The exception are entries from nested arrays, of 
 (statemachine/array_fields.py). A condition that this module does not understand is not covered.
 """
 
-from ....api._internal.filters.conditions import Compare, Condition, Exists, Not, OneOf, Or
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.slicing import Sliced
-from ....api._internal.values.comparisons import Operator
+from ringhold.core.language.filters.conditions import Compare, Condition, Exists, Not, OneOf, Or
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.comparisons import Operator
+
 from .field_bounds import WHOLE_RECORD, Values, intersection, values_of, values_of_comparison
 from .index_choice import VALUE_WORK_BYTES, Access, own_path
 from .index_unions import parts_of

@@ -12,23 +12,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from ....api._internal.filters.parsing import Filter, parse_filter
-from ....api._internal.indexes.index_definitions import FIRST_RULES
-from ....api._internal.indexes.index_values import encode_index_value, join_fields
-from ....api._internal.slicing import Sliced
-from ....api._internal.wire import positions
-from ....api._internal.wire.hash_tags import tag_of, tagged_key
-from ....api._internal.wire.page_token import invalid_token
-from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.limits import Limits, too_large
-from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions, Right
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology, group_of_partition
-from ...runtime.slices import with_pauses
-from ...statemachine.catalog import READY
-from ...statemachine.query_spec import (
+from ringhold.api.errors import Reason, RingholdError, error_for, format_key
+from ringhold.api.limits import Limits, too_large
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.indexes.index_definitions import FIRST_RULES
+from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.wire import positions
+from ringhold.core.wire.hash_tags import tag_of, tagged_key
+from ringhold.core.wire.page_token import invalid_token
+from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.state.statemachine.catalog import READY
+from ringhold.node.state.statemachine.query_spec import (
     NO_INDEX,
     IndexBranch,
     PageLimits,
@@ -37,7 +34,11 @@ from ...statemachine.query_spec import (
     Source,
     selected_entries,
 )
-from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
+from ringhold.node.state.storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, named, needs_index, why_scanned
 from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, own_path, parse_order, serves_not_null

@@ -14,12 +14,23 @@ from typing import TypeAlias
 
 import msgspec
 
-from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
-from ....api._internal.indexes.conversions import Conversion, convert_text, start_of_day
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.indexes.index_values import (
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.filters.conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OneOf,
+    Or,
+    Prefix,
+)
+from ringhold.core.language.indexes.conversions import Conversion, convert_text, start_of_day
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_values import (
     COMPOUND,
     TYPED_START,
     IndexValueType,
@@ -27,12 +38,11 @@ from ....api._internal.indexes.index_values import (
     descending_value,
     encode_index_value,
 )
-from ....api._internal.indexes.time_zones import TimeZone
-from ....api._internal.keys import prefix_end
-from ....api._internal.values.comparisons import Operand, Operator
-from ....api._internal.values.paths import Path, position_of
-from ....api.errors import InvalidRequest
-from ...reading.queries import LISTED_RANGES_MAX
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.values.comparisons import Operand, Operator
+from ringhold.core.language.values.paths import Path, position_of
+from ringhold.node.state.reading.queries import LISTED_RANGES_MAX
 
 Span: TypeAlias = tuple[bytes, bytes]
 """The encoded values with start <= value < end."""

@@ -7,10 +7,21 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, Not, OneOf, Or, Prefix, paths_of
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import (
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.core.language.filters.conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Not,
+    OneOf,
+    Or,
+    Prefix,
+    paths_of,
+)
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_definitions import (
     FIELDS_MAX,
     FIRST_RULES,
     POSITION_RULES,
@@ -20,11 +31,11 @@ from ....api._internal.indexes.index_definitions import (
     signed_texts,
     unused_name,
 )
-from ....api._internal.indexes.index_fields import IndexField, PathStep
-from ....api._internal.indexes.time_zones import abbreviated
-from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import Path, escaped_name, path_text
-from ....api.errors import InvalidRequest, Reason, format_key
+from ringhold.core.language.indexes.index_fields import IndexField, PathStep
+from ringhold.core.language.indexes.time_zones import abbreviated
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.paths import Path, escaped_name, path_text
+
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values, values_of
 from .index_choice import (
     CONDITION_WORK_BYTES,

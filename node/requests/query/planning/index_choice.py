@@ -9,18 +9,19 @@ from itertools import islice, product, takewhile
 from math import prod
 from typing import NamedTuple, TypeAlias
 
-from ....api._internal.filters.conditions import Compare, ElementMatch, Not, follows_from
-from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.indexes.time_zones import are_alike
-from ....api._internal.slicing import Sliced, per_slice
-from ....api._internal.values.comparisons import Operand, Operator
-from ....api._internal.values.paths import Path
-from ....api.errors import InvalidRequest
-from ...reading.queries import RANGES_MAX
-from ...storage import keyspace
-from ...storage.keyspace import Bounds
+from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.filters.conditions import Compare, ElementMatch, Not, follows_from
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.time_zones import are_alike
+from ringhold.core.language.slicing import Sliced, per_slice
+from ringhold.core.language.values.comparisons import Operand, Operator
+from ringhold.core.language.values.paths import Path
+from ringhold.node.state.reading.queries import RANGES_MAX
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Bounds
+
 from .field_bounds import ANY_VALUE, Scope, Values, sole_values_of, values_of
 from .selection_ranges import compound_bounds, invalid
 

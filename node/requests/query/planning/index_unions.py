@@ -8,15 +8,16 @@ from collections.abc import Sequence
 from itertools import chain
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import And, Condition, Or, all_of, paths_of
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api._internal.slicing import Sliced
-from ....api.limits import MIB
-from ...reading.queries import LISTED_RANGES_MAX
-from ...reading.united_indexes import UNITED_INDEX, united_ranges
-from ...statemachine.query_spec import IndexBranch, QuerySpec
-from ...storage.keyspace import Bounds
+from ringhold.api.limits import MIB
+from ringhold.core.language.filters.conditions import And, Condition, Or, all_of, paths_of
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import Sliced
+from ringhold.node.state.reading.queries import LISTED_RANGES_MAX
+from ringhold.node.state.reading.united_indexes import UNITED_INDEX, united_ranges
+from ringhold.node.state.statemachine.query_spec import IndexBranch, QuerySpec
+from ringhold.node.state.storage.keyspace import Bounds
+
 from .field_bounds import Scope, intersection
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Strength, ranked_within, sole_values_at
 

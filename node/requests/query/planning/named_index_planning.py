@@ -3,17 +3,18 @@
 from collections.abc import Mapping, Sequence
 from itertools import chain
 
-from ....api._internal.wire.page_token import check_intact
-from ....api.errors import Reason, RingholdError, error_for
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions
-from ....ring.hashing import partition_of
-from ....ring.topology import Topology, group_of_partition
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.page_token import check_intact
+from ringhold.node.state.statemachine.catalog import READY
+from ringhold.node.state.statemachine.query_spec import Edges, Output, PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.state.storage.keyspace import NOTHING, Bounds, entry_range
+from ringhold.ring.access import Permissions
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...router.records import is_stale
-from ...statemachine.catalog import READY
-from ...statemachine.query_spec import Edges, Output, PageLimits, QuerySpec, RecordTest, Source
-from ...storage.keyspace import NOTHING, Bounds, entry_range
 from .plans import (
     EDGE_BYTES_MAX,
     KnownCatalog,

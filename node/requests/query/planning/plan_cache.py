@@ -8,7 +8,8 @@ from datetime import date
 from decimal import Decimal
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import (
+from ringhold.api.limits import KIB
+from ringhold.core.language.filters.conditions import (
     And,
     Compare,
     Condition,
@@ -20,13 +21,13 @@ from ....api._internal.filters.conditions import (
     Regex,
     paths_of,
 )
-from ....api._internal.filters.parsing import Filter
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api._internal.indexes.index_derivation import VALUE_BYTES_MAX
-from ....api._internal.indexes.index_values import EXPONENT_MAX
-from ....api._internal.slicing import Sliced
-from ....api._internal.values.comparisons import Operand, kind_of
-from ....api.limits import KIB
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import VALUE_BYTES_MAX
+from ringhold.core.language.indexes.index_values import EXPONENT_MAX
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.language.values.comparisons import Operand, kind_of
+
 from .field_bounds import WHOLE_RECORD, values_of_comparison
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Ranking, access_to, best_first, own_path, ranked_within
 from .index_unions import ServedBranch, UnionSearch, parts_of

@@ -7,15 +7,16 @@ See docs/internals/query-execution.md.
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api.errors import Reason, RingholdError, error_for
-from ....api.limits import Limits
-from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ....ring.access import Permissions, Right
-from ....ring.topology import Topology
-from ...reading.assumed_indexes import CatalogDiffers
-from ...statemachine.query_spec import QuerySpec
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import Topology
+
 from .criteria_planning import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
 from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPlanning
 from .plans import KnownCatalog, Plan, Probe, Reading

@@ -5,20 +5,21 @@ from typing import NamedTuple, TypeAlias
 
 from msgspec import Struct
 
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api._internal.indexes.prefix_table import PrefixTable
-from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.limits import MIB
-from ....api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.access import Permissions, Right
-from ....ring.topology import Topology, group_of_partition
-from ...reading.assumed_indexes import serving_in
+from ringhold.api.errors import Reason, RingholdError, error_for, format_key
+from ringhold.api.limits import MIB
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.prefix_table import PrefixTable
+from ringhold.node.state.reading.assumed_indexes import serving_in
+from ringhold.node.state.statemachine.catalog import DROPPING, FAILED, definition_of, records_passed
+from ringhold.node.state.statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.state.statemachine.stored_names import with_rebuilt_id
+from ringhold.node.state.storage.keyspace import NOTHING, entry_range
+from ringhold.ring.access import Permissions, Right
+from ringhold.ring.topology import Topology, group_of_partition
+
 from ...router.records import is_stale
-from ...statemachine.catalog import DROPPING, FAILED, definition_of, records_passed
-from ...statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
-from ...statemachine.stored_names import with_rebuilt_id
-from ...storage.keyspace import NOTHING, entry_range
 from ..large_queries import QueryWeight
 from .plan_cache import FilterShapes
 from .request_filters import filter_identity

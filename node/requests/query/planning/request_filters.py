@@ -3,12 +3,12 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
-from ....api._internal.filters.parsing import Filter, parse_filter
-from ....api._internal.slicing import Result, Sliced
-from ....api._internal.wire.filtered import Filterable
-from ....api.errors import Reason, error_for
-from ...runtime.event_loop import next_slice
-from ...runtime.slices import with_pauses
+from ringhold.api.errors import Reason, error_for
+from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.slicing import Result, Sliced
+from ringhold.core.wire.filtered import Filterable
+from ringhold.node.base.runtime.event_loop import next_slice
+from ringhold.node.base.runtime.slices import with_pauses
 
 
 def filter_of(request: Filterable) -> Filter | None:

@@ -8,11 +8,14 @@ from itertools import product
 from math import prod
 from typing import TypeAlias
 
-from ....api._internal.documents.json_forms import inferred_number, inferred_value
-from ....api._internal.indexes.conversions import Conversion, caseless_value, convert_text, day_of, start_of_day
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
-from ....api._internal.indexes.index_fields import IndexField, parse_path
-from ....api._internal.indexes.index_values import (
+from ringhold.api.errors import InvalidRequest, Reason, format_key
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import inferred_number, inferred_value
+from ringhold.core.language.indexes.conversions import Conversion, caseless_value, convert_text, day_of, start_of_day
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, IndexDefinition
+from ringhold.core.language.indexes.index_fields import IndexField, parse_path
+from ringhold.core.language.indexes.index_values import (
     COMPOUND,
     TYPED_START,
     IndexValueType,
@@ -26,16 +29,13 @@ from ....api._internal.indexes.index_values import (
     printed,
     split_fields,
 )
-from ....api._internal.indexes.time_zones import abbreviated
-from ....api._internal.keys import prefix_end
-from ....api._internal.values.paths import why_excluding
-from ....api.errors import InvalidRequest, Reason, format_key
-from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
-from ...reading.projection import PATHS_MAX
-from ...reading.queries import FILTERS_MAX, RANGES_MAX
-from ...storage import keyspace
-from ...storage.keyspace import Bounds
+from ringhold.core.language.indexes.time_zones import abbreviated
+from ringhold.core.language.keys import prefix_end
+from ringhold.core.language.values.paths import why_excluding
+from ringhold.node.state.reading.projection import PATHS_MAX
+from ringhold.node.state.reading.queries import FILTERS_MAX, RANGES_MAX
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.keyspace import Bounds
 
 Selecting: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter
 ValueRange: TypeAlias = tuple[bytes | None, bytes | None]

@@ -13,13 +13,14 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import IndexDefinition
-from ....api._internal.indexes.index_fields import IndexField
-from ....api._internal.wire.page_token import invalid_token
-from ....api.errors import Reason, RingholdError, error_for
-from ....api.limits import Limits
-from ...statemachine.query_spec import SortIndex, Sorting
+from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.limits import Limits
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.wire.page_token import invalid_token
+from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
+
 from .field_bounds import Scope, values_of
 from .index_choice import Order, has_own_filter, is_sorted_by
 from .plans import KnownIndex

@@ -6,12 +6,12 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api._internal.durations import parse_ttl
-from .....api.cli.commands.access import parse_grants
-from .....api.client._core.access import access_list_of, change_access_request, new_token, token_operation
-from .....api.errors import Reason, error_for
-from .....api.proto.ringhold.v1 import auth_pb2
-from .....ring.access import (
+from ringhold.api.client._core.access import access_list_of, change_access_request, new_token, token_operation
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.v1 import auth_pb2
+from ringhold.api.views.grants import parse_grants
+from ringhold.core.text.durations import parse_ttl
+from ringhold.ring.access import (
     TOKEN_ID_CHARACTERS,
     AccessOperation,
     DeleteRole,
@@ -22,6 +22,7 @@ from .....ring.access import (
     Token,
     User,
 )
+
 from ...access.authentication import token_id
 from ...rest.api import CONSOLE_PREFIX
 from ...rest.problems import malformed

@@ -4,8 +4,9 @@ from typing import Final
 
 import msgspec
 
-from .....api.errors import TRANSIENT_ERRORS
-from .....api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, RequestStages
+from ringhold.api.errors import TRANSIENT_ERRORS
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, RequestStages
+
 from ..visit import PageRoute, RenderedPage, Visit, page
 
 ROWS_MAX = 20

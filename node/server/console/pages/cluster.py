@@ -9,14 +9,15 @@ from typing import Final
 import rich.text  # noqa: F401 - `notes` would import it at the first request, on the event loop
 from aiohttp import web
 
-from .....api.cli.views.cluster import natural_order, notes, open_names, sorted_by_name, version_lines
-from .....api.cli.views.health import HEALTH_STYLES
-from .....api.cli.views.waiting_transactions import cluster_transactions
-from .....api.client._core.wire import result_of
-from .....api.client.results import ClusterStatus, Move, PlannedMove
-from .....api.errors import TRANSIENT_ERRORS, Reason, error_for
-from .....api.proto.ringhold.v1 import cluster_pb2, usage_pb2
-from ....admin.health_advice import advice_by_reason
+from ringhold.api.client._core.wire import result_of
+from ringhold.api.client.results import ClusterStatus, Move, PlannedMove
+from ringhold.api.errors import TRANSIENT_ERRORS, Reason, error_for
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, usage_pb2
+from ringhold.api.views.cluster import natural_order, notes, open_names, sorted_by_name, version_lines
+from ringhold.api.views.health import HEALTH_STYLES
+from ringhold.api.views.waiting_transactions import cluster_transactions
+from ringhold.node.control.admin.health_advice import advice_by_reason
+
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page

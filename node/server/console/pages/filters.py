@@ -4,10 +4,11 @@ import json
 import re
 from typing import Final
 
-from .....api._internal.documents.json_forms import parse_token, token_text
-from .....api._internal.indexes.sort_orders import split_order
-from .....api.errors import Reason, error_for
-from .....api.proto.ringhold.v1 import queries_pb2
+from ringhold.api.errors import Reason, error_for
+from ringhold.api.proto.ringhold.v1 import queries_pb2
+from ringhold.core.language.documents.json_forms import parse_token, token_text
+from ringhold.core.language.indexes.sort_orders import split_order
+
 from ..value_display import key_text
 from ..visit import PageRoute, RenderedPage, Visit, page
 from .tables import ROWS_MAX, query_fields_of, table_of

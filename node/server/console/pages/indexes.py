@@ -6,18 +6,24 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api._internal.documents.json_forms import TypeName, parse_token, token_text
-from .....api._internal.indexes.index_definitions import FIELDS_MAX
-from .....api._internal.indexes.index_fields import split_field_list
-from .....api._internal.indexes.index_values import IndexValue, UntypedText
-from .....api._internal.indexes.selections import require_select
-from .....api.cli.errors import UsageError
-from .....api.cli.index_values import conditions_of, leading_values
-from .....api.client._core.declared_indexes import create_request, declared_index_of, empty_build_text, outdated_text
-from .....api.client._core.index_names import missing_index
-from .....api.client._core.wire import query_request
-from .....api.errors import Reason
-from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.api.client._core.declared_indexes import (
+    create_request,
+    declared_index_of,
+    empty_build_text,
+    outdated_text,
+)
+from ringhold.api.client._core.index_names import missing_index
+from ringhold.api.client._core.wire import query_request
+from ringhold.api.errors import Reason
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.api.views.errors import UsageError
+from ringhold.api.views.index_values import conditions_of, leading_values
+from ringhold.core.language.documents.json_forms import TypeName, parse_token, token_text
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_fields import split_field_list
+from ringhold.core.language.indexes.index_values import IndexValue, UntypedText
+from ringhold.core.language.indexes.selections import require_select
+
 from ...rest.problems import malformed
 from ...rest.values import typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page

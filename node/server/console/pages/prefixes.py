@@ -8,9 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from .....api.errors import RingholdError
-from .....api.proto.ringhold.v1 import usage_pb2
-from ....usage.tree import SEPARATORS_DEFAULT
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.v1 import usage_pb2
+from ringhold.node.requests.usage.tree import SEPARATORS_DEFAULT
+
 from ..visit import PageRoute, RenderedPage, Visit, page
 
 CHILDREN_MAX = 40

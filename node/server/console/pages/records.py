@@ -9,14 +9,15 @@ from urllib.parse import quote
 
 from aiohttp import web
 
-from .....api._internal.documents.json_forms import parse_token, token_text
-from .....api._internal.documents.json_texts import BrokenJson, begins_like_object, is_strict, is_too_deep, masked
-from .....api._internal.durations import parse_ttl
-from .....api._internal.slicing import Sliced
-from .....api.errors import ConditionNotMet, KeyNotFound, Reason, error_for
-from .....api.limits import too_large
-from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
-from ....runtime.slices import with_pauses
+from ringhold.api.errors import ConditionNotMet, KeyNotFound, Reason, error_for
+from ringhold.api.limits import too_large
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
+from ringhold.core.language.documents.json_forms import parse_token, token_text
+from ringhold.core.language.documents.json_texts import BrokenJson, begins_like_object, is_strict, is_too_deep, masked
+from ringhold.core.language.slicing import Sliced
+from ringhold.core.text.durations import parse_ttl
+from ringhold.node.base.runtime.slices import with_pauses
+
 from ...rest.problems import malformed
 from ..value_display import (
     INDENTED_CHARACTERS_MAX,

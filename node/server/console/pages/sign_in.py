@@ -5,10 +5,11 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api.client._core.access import change_access_request, check_token
-from .....api.errors import Reason, RingholdError
-from .....ring.access import EndSession
-from ....runtime.clock import wall_clock_ms
+from ringhold.api.client._core.access import change_access_request, check_token
+from ringhold.api.errors import Reason, RingholdError
+from ringhold.node.base.runtime.clock import wall_clock_ms
+from ringhold.ring.access import EndSession
+
 from ...access.authentication import token_id
 from ...rest.api import CONSOLE_PREFIX
 from ..sessions import session_cookie

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable
 
-from .....api._internal.values.paths import PATH_BYTES_MAX, why_other_notation
-from ....runtime.slices import with_pauses
+from ringhold.core.language.values.paths import PATH_BYTES_MAX, why_other_notation
+from ringhold.node.base.runtime.slices import with_pauses
+
 from ...rest.problems import malformed
 from ..record_table import COLUMNS_MAX, RecordTable, StoredRecord, plain_table, record_table
 from ..visit import Visit

@@ -4,8 +4,9 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api.errors import RingholdError
-from .....api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.errors import RingholdError
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
 from ...rest.events import KINDS, STREAM_HEADERS, WatchParameters, problem_event, send_events
 from ..value_display import SUMMARY_CHARACTERS_MAX, key_text, summary
 from ..visit import METHOD_BY_REQUEST, PageRoute, RenderedPage, Visit, link, page

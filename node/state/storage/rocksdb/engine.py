@@ -31,9 +31,10 @@ from typing import TypeVar
 from rocksdict import Cache, Checkpoint
 from rocksdict import WriteBatch as NativeBatch
 
-from ....api._internal.host.durability import make_directory, sync_directory, sync_file
-from ....api._internal.host.system import complete_syncs
-from ...runtime.clock import BootClock
+from ringhold.core.host.durability import make_directory, sync_directory, sync_file
+from ringhold.core.host.system import complete_syncs
+from ringhold.node.base.runtime.clock import BootClock
+
 from ..directory_lock import DirectoryLock
 from ..engine import (
     CompactionSpace,

@@ -6,7 +6,8 @@ docs/internals/storage.md, "Deleted data in RocksDB".
 
 from dataclasses import dataclass
 
-from ....api._internal.keys import prefix_end
+from ringhold.core.language.keys import prefix_end
+
 from ..engine import WriteBatch
 from ..keyspace import PREFIX_BYTES
 

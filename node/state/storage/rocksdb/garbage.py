@@ -15,7 +15,8 @@ from typing import Generic, TypeVar
 
 from rocksdict import Rdict
 
-from ....api._internal.host.system import sync
+from ringhold.core.host.system import sync
+
 from ..engine import WriteBatch
 from ..keyspace import Bounds, Kind
 from .options import MIB

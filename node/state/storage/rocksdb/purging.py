@@ -16,7 +16,8 @@ from pathlib import Path
 
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict, SstFileWriter
 
-from ....api._internal.host.durability import sync_directory, sync_file
+from ringhold.core.host.durability import sync_directory, sync_file
+
 from ..engine import PurgeFailed
 from .options import MIB, RocksdbConfig, table_options
 from .reclaiming import LAST_LEVEL, Reclaimer

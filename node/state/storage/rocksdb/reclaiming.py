@@ -15,7 +15,8 @@ from typing import Any
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 from rocksdict import WriteBatch as NativeBatch
 
-from ...runtime.clock import Clock
+from ringhold.node.base.runtime.clock import Clock
+
 from .garbage import SHORT_LIVED, GarbageEstimate
 from .options import MIB, RocksdbConfig
 from .room import BLOCK_BYTES, CompactionRoom, number_of, table_bytes_of

@@ -17,7 +17,8 @@ from typing import NamedTuple
 
 from rocksdict import Rdict, SstFileWriter
 
-from ....api._internal.host.system import now_s
+from ringhold.core.host.system import now_s
+
 from ..checksums import verify_rows
 from ..engine import Row
 from ..tables import TablePart

@@ -34,7 +34,8 @@ from typing import IO
 
 from rocksdict import IngestExternalFileOptions, Rdict
 
-from ....api._internal.host.system import sync_content
+from ringhold.core.host.system import sync_content
+
 from ..engine import EngineFailed
 from ..keyspace import PREFIX_BYTES
 from ..tables import TableFailed, TablePart

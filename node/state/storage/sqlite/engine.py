@@ -15,7 +15,8 @@ from math import inf
 from pathlib import Path
 from typing import TypeVar
 
-from ....api._internal.host.durability import make_directory, sync_directory, sync_file
+from ringhold.core.host.durability import make_directory, sync_directory, sync_file
+
 from ..directory_lock import DirectoryLock
 from ..engine import CompactionSpace, EngineFailed, EngineStats, FurtherKeys, PurgeFailed, PurgeStep, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure

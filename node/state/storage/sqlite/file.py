@@ -6,7 +6,8 @@ from contextlib import ExitStack, contextmanager
 from itertools import count
 from pathlib import Path
 
-from ....api._internal.host.durability import sync_directory
+from ringhold.core.host.durability import sync_directory
+
 from ..engine import EngineFailed, KeyRange, Row, ViewClosed, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from . import tables

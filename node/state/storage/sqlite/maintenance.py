@@ -9,7 +9,8 @@ import logging
 import shutil
 import threading
 
-from ...runtime.clock import BootClock
+from ringhold.node.base.runtime.clock import BootClock
+
 from ..engine import EngineFailed, PurgeFailed, WriteBatch
 from . import tables
 from .file import SqliteFile

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
 
-from ...runtime.descriptors import ensure_descriptors
+from ringhold.node.base.runtime.descriptors import ensure_descriptors
 
 KIB = 1024
 MIB = 1024 * KIB

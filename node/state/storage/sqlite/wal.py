@@ -28,7 +28,8 @@ import threading
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack
 
-from ....api._internal.host.system import sync_content
+from ringhold.core.host.system import sync_content
+
 from ..engine import EngineFailed
 from ..failure import StickyFailure, engine_failure
 from .connections import PrefetchReaders, SqliteReader, SqliteWriter

@@ -23,7 +23,7 @@ from ringhold.api.backup.continuous.moments import LATEST_MS, parse_moment, time
 from ringhold.api.backup.continuous.points import MERGED_CHUNK, PointId
 from ringhold.api.backup.continuous.series import newest_point_after
 from ringhold.api.backup.continuous.states import chain_at, check_no_later_points
-from ringhold.api.cli.views.backups import backups_view
+from ringhold.api.views.backups import backups_view
 
 KEYS = [b"{k%d}%d" % (tag, number) for tag in (0, 3) for number in range(4)]
 """Four in each partition."""

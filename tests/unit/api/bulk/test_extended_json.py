@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api.bulk import FileLayout, Format
 from ringhold.api.bulk.field_spellings import ROWS_EXAMINED_MAX
 from ringhold.api.bulk.importing import records_of
 from ringhold.api.bulk.rows import ImportWarnings
+from ringhold.core.language.filters.parsing import parse_filter
 
 DATE = {"$date": "2026-03-01T10:00:00Z"}
 EARLY_DATE = {"$date": {"$numberLong": "-305164800000"}}

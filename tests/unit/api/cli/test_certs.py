@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ringhold import ClusterStatus, Node, NodeStatus
-from ringhold.api.cli.views.cluster import COLUMNS, security_lines
+from ringhold.api.views.cluster import COLUMNS, security_lines
 from ringhold.node.cli.app import main
 
 

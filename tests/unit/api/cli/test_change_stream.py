@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from ringhold.api._internal.wire.watch_token import WatchToken
 from ringhold.api.cli.change_stream import print_changes, stored_token
-from ringhold.api.cli.output import OutputFormat
 from ringhold.api.client import Change, ChangeKind
 from ringhold.api.errors import Unavailable
+from ringhold.api.views.output import OutputFormat
+from ringhold.core.wire.watch_token import WatchToken
 
 
 def token_at(revision: int) -> bytes:

@@ -21,13 +21,13 @@ from support.nodes import wait_until
 from ringhold import Client
 from ringhold.api.cli import progress
 from ringhold.api.cli import status_polling as watching
-from ringhold.api.cli.output import OutputFormat
-from ringhold.api.cli.views import changes as change_views
-from ringhold.api.cli.views import moves as move_views
 from ringhold.api.client import HealthProblem
 from ringhold.api.client.results import ClusterStatus, Move, Node, NodeStatus
 from ringhold.api.errors import Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.api.views import changes as change_views
+from ringhold.api.views import moves as move_views
+from ringhold.api.views.output import OutputFormat
 
 LEAVING = {"node-3": cluster_pb2.NODE_STATE_LEAVING}
 REMOVED = {"node-3": cluster_pb2.NODE_STATE_REMOVED}

@@ -15,12 +15,12 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
 from ringhold import Client
-from ringhold.api._internal.documents.json_forms import TypeName
-from ringhold.api._internal.indexes.index_values import IndexValueType
-from ringhold.api._internal.listing import count_text
 from ringhold.api.cli.commands import queries
-from ringhold.api.cli.errors import shell_quote
 from ringhold.api.errors import error_for
+from ringhold.api.views.errors import shell_quote
+from ringhold.core.language.documents.json_forms import TypeName
+from ringhold.core.language.indexes.index_values import IndexValueType
+from ringhold.core.text.listing import count_text
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from jsonschema import Draft4Validator, Draft7Validator, Draft202012Validator
 from ringhold.node.cli.app import main
 from ringhold.node.cli.described_settings import described_settings
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 
 
 @pytest.fixture(autouse=True)

@@ -5,12 +5,12 @@ import io
 import pytest
 from rich.console import Console
 
-from ringhold.api.cli.views.cluster import status_view
-from ringhold.api.cli.views.moves import events_between
 from ringhold.api.client import ClusterStatus
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ReplicaCopy, StatusResponse
+from ringhold.api.views.cluster import status_view
+from ringhold.api.views.moves import events_between
 from ringhold.node.server.console.pages.cluster import shown_cluster
 from ringhold.node.server.console.rendering import Templates
 

@@ -11,10 +11,10 @@ from support.fake_server import fake_cluster
 from support.ports import free_ports
 
 from ringhold import Client
-from ringhold.api._internal.local.directories import has_data
+from ringhold.core.local.directories import has_data
 from ringhold.node.cli.commands.dev import data_folder
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.datadir.mix_ups import refusal_for_serve
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.mix_ups import refusal_for_serve
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from ringhold.api.client.results import ClusterStatus, HealthProblem, Node, Node
 from ringhold.api.errors import Reason, Unavailable
 from ringhold.node.cli.doctor.cluster import check_access, check_clocks, check_health, check_links, judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
-from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.directory import DataDirectory
 
 OF_THE_MACHINE = ("sync", "descriptors")
 
@@ -97,7 +97,7 @@ def test_certificates_are_checked(ringhold: RunCommand, tmp_path: Path) -> None:
 @pytest.mark.parametrize(("hard", "level"), [(3_900, "warning"), (4_000, "ok")])
 def test_the_reserve_of_descriptors_is_not_counted(ringhold, tmp_path: Path, monkeypatch, hard, level) -> None:
     """A running node reports its limit without it, and the machine must get the same verdict before the start."""
-    monkeypatch.setattr("ringhold.api._internal.host.system.descriptors_max", lambda: hard)
+    monkeypatch.setattr("ringhold.core.host.system.descriptors_max", lambda: hard)
     grpc, http = (f"127.0.0.1:{port}" for port in free_ports(2))
     ended = ringhold("doctor", "node", "--data-dir", str(tmp_path), "--grpc", grpc, "--http", http, "-o", "json")
     assert [each["level"] for each in json.loads(ended.out)["findings"] if each["check"] == "descriptors"] == [level]

@@ -8,13 +8,13 @@ import pytest
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
-from ringhold.api._internal.host.files import read_pem
 from ringhold.api.backup import BackupKey
 from ringhold.api.client._transport.contexts import ConnectionSettings, read_contexts
+from ringhold.core.host.files import read_pem
 from ringhold.gossip.cluster_secrets import ClusterSecrets, is_proof, prove
 from ringhold.node.cli.settings import settings_in_file
-from ringhold.node.datadir.cluster_secret import read_cluster_secrets
 from ringhold.node.server.access.token_cipher import decrypt_token, encrypt_token
+from ringhold.node.state.datadir.cluster_secret import read_cluster_secrets
 
 Saved = Callable[[str], Path]
 SECRET, NEW_SECRET = "a" * 64, "b" * 64

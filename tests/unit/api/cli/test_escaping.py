@@ -10,9 +10,9 @@ import pytest
 from support.command_line import RunCommand, command_runner
 from support.fake_server import FakeCluster, Fault, fake_cluster
 
-from ringhold.api._internal.escaping import escaped
-from ringhold.api.cli.output import styled
 from ringhold.api.errors import error_for
+from ringhold.api.views.output import styled
+from ringhold.core.text.escaping import escaped
 
 CONTROLS = "\x1b\x07\r\x7f\x9b\u202e\u2066\u200f"
 HOSTILE = f"a{CONTROLS}\tb\nc"

@@ -3,9 +3,9 @@
 import pytest
 
 from ringhold import Grant, Right, Role
-from ringhold.api.cli.commands.access import parse_grants
-from ringhold.api.cli.errors import UsageError
 from ringhold.api.client._core.access import change_access_request
+from ringhold.api.views.errors import UsageError
+from ringhold.api.views.grants import parse_grants
 
 
 @pytest.mark.parametrize(

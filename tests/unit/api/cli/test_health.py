@@ -11,7 +11,6 @@ from support.fake_server import FakeCluster, Fault, fake_cluster
 
 from ringhold.api.cli.commands import cluster as cluster_commands
 from ringhold.api.cli.options import ClientOptions
-from ringhold.api.cli.views.cluster import ring_view, status_view
 from ringhold.api.client.results import (
     ClusterStatus,
     ClusterTopology,
@@ -22,6 +21,7 @@ from ringhold.api.client.results import (
 )
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.api.views.cluster import ring_view, status_view
 
 DOWN = cluster_pb2.HealthProblem(reason="NODE_DOWN", message="1 node does not answer: node-3 (DEAD)")
 SHORT = cluster_pb2.HealthProblem(reason="UNDER_REPLICATED", message="8 partitions have 2 of 3 replicas")

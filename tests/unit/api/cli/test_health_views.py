@@ -9,18 +9,18 @@ from support.memory_engine import MemoryEngine
 from support.small_cluster import NOT_SENT, PARTITIONS, SmallCluster, SmallNode, small_cluster
 from support.virtual_time import eventually, virtual_time
 
-from ringhold.api.cli.views.cluster import health_lines, unreachable_lines
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus, UnhealthyReplica, UnreachableNode
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, ScrubState
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollector, find_unhealthy_replicas
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.rebalance.placements import PlacementService
-from ringhold.node.rebalance.rebalancer import PlacementCollector
-from ringhold.node.snapshots.installation import InstallCounts
-from ringhold.node.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
+from ringhold.api.views.cluster import health_lines, unreachable_lines
+from ringhold.node.cluster.snapshots.installation import InstallCounts
+from ringhold.node.control.admin.status import ClusterStatusCollector, DescriptionCollector, find_unhealthy_replicas
+from ringhold.node.control.rebalance.placements import PlacementService
+from ringhold.node.control.rebalance.rebalancer import PlacementCollector
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

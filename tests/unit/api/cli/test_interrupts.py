@@ -11,9 +11,9 @@ from threading import Condition, Lock, RLock
 import pytest
 
 from ringhold.api.cli.commands.backups import until_stopped
-from ringhold.api.cli.errors import CommandFailed, ExitCode
 from ringhold.api.cli.process import deferred_interrupt, run_reporting
 from ringhold.api.cli.shell.session import ShellSession, run_script
+from ringhold.api.views.errors import CommandFailed, ExitCode
 from ringhold.node.cli import root
 
 
@@ -66,7 +66,7 @@ def test_a_failure_after_an_interrupt_is_shown_and_the_command_counts_as_interru
 
 PROGRAM = """
 import atexit, sys
-from ringhold.api.cli.errors import AbortCode
+from ringhold.api.views.errors import AbortCode
 from ringhold.api.cli.process import run_process, run_reporting
 
 def command():

@@ -9,7 +9,7 @@ import pytest
 from support.ports import free_ports
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.cli.errors import CommandFailed
+from ringhold.api.views.errors import CommandFailed
 from ringhold.node.cli import processes
 from ringhold.node.cli.commands.dev import data_folder
 from ringhold.node.cli.processes import (

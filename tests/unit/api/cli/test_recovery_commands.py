@@ -15,14 +15,14 @@ import pytest
 from support.stopped_nodes import change, known_topology, make_node, write_to
 
 from ringhold.node.cli.app import main
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.own_records.topology_store import TOPOLOGY_KEY
-from ringhold.node.quorum_recovery.application import apply_plan, store_plan
-from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
-from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import row_key, vote_key
+from ringhold.node.control.quorum_recovery.application import apply_plan, store_plan
+from ringhold.node.control.quorum_recovery.inspection import inspect_node, open_stopped_node
+from ringhold.node.control.quorum_recovery.planning import plan_recovery
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.own_records.topology_store import TOPOLOGY_KEY
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.keyspace import row_key, vote_key
 
 
 @dataclass(frozen=True)

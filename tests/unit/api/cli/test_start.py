@@ -14,7 +14,7 @@ from ringhold.node.cli.root import PROGRAM
 
 UNUSED = {
     *("aiohttp", "structlog", "ringhold.node.config", "uhashring", "sqlitedict", "prometheus_client", "prompt_toolkit"),
-    *("pydantic", "rich", "importlib.metadata", "ringhold.api.client._async", "ringhold.api.client._models"),
+    *("pydantic", "rich", "importlib.metadata", "ringhold.api.client._async", "ringhold.api.client._collections"),
 }
 
 OWN_MODULES_MAX = 168

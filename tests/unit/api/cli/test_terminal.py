@@ -11,11 +11,11 @@ from support.fake_server import fake_cluster
 from support.terminal import on_terminal
 
 from ringhold import Client
-from ringhold.api.cli.views.activity import activity_view
-from ringhold.api.cli.views.records import match_table, record_table, scan_table, value_on_screen
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterActivity
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityResponse
+from ringhold.api.views.activity import activity_view
+from ringhold.api.views.records import match_table, record_table, scan_table, value_on_screen
 from ringhold.node.cli.app import main
 
 
@@ -87,7 +87,7 @@ def test_a_value_is_cut_only_if_no_screen_holds_it(value):
 def test_top_fits_80_columns(monkeypatch):
     """Each row has one line and all its figures, however long keys and names are."""
     screen = Console(width=80)
-    monkeypatch.setattr("ringhold.api.cli.views.activity.console", lambda: screen)
+    monkeypatch.setattr("ringhold.api.views.activity.console", lambda: screen)
     key, name = b"a long key " * 30, "ringhold-production-0"
     slow = {"method": "GetByIndex", "reason": "TIMED_OUT", "key": key, "caller": "webshop-of-the-north", "node": name}
     slow |= {"duration_s": 12.345, "age_s": 1_234, "stages": {"sync_s": 12}}

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 
 from ringhold import Compare, CompareField, CompareNumber, Delete, Get, Increment, Set, Touch
 from ringhold.api.cli.commands.transactions import verbs
-from ringhold.api.cli.errors import CommandFailed, ExitCode, shell_quote
 from ringhold.api.cli.transaction_format import TransactionParts, parse_operation, parse_transaction
-from ringhold.api.cli.words import quoted_word, split_words
+from ringhold.api.views.errors import CommandFailed, ExitCode, shell_quote
+from ringhold.api.views.words import quoted_word, split_words
 
 
 def test_a_transaction_of_etcdctl() -> None:

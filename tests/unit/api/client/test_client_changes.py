@@ -28,10 +28,10 @@ from ringhold import (
     Unavailable,
     UncordonNode,
 )
-from ringhold.api._internal.wire.changes import OPERATIONS_MAX, check_change
 from ringhold.api.client._core.calls import AttemptFailed, Fail, Finish, ResponseReceived, Sleep, SleepEnded
 from ringhold.api.errors import error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.core.wire.changes import OPERATIONS_MAX, check_change
 from ringhold.ring.topology import NODES_MAX, REPLICATION_FACTOR_MAX
 
 TOPOLOGY = cluster_pb2.TopologyRequest

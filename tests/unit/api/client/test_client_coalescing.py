@@ -7,12 +7,12 @@ import grpc
 import pytest
 from support.scripted_network import bare_error
 
-from ringhold.api._internal.wire.status import to_operation_error
 from ringhold.api.client._core.calls import AttemptFailed, Event, ResponseReceived, SendRequest
 from ringhold.api.client._core.coalescing import CoalescedOperation, CoalescingQueue, SharedCall
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import InDoubt, InvalidRequest, KeyNotFound, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.status import to_operation_error
 
 ATTEMPT_S = 1.0
 WAIT_S = 0.02

@@ -16,14 +16,14 @@ from support.polling import poll_until
 from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, ClientConfig, Get, InDoubt, Tls
-from ringhold.api._internal.wire import frames
-from ringhold.api._internal.wire.dialer import Dialer
 from ringhold.api.client._core.routing import KnownNode
+from ringhold.api.client._transport.dialer import Dialer
 from ringhold.api.client._transport.direct_socket import open_direct
 from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.client._transport.tls import make_context
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ringhold.core.wire import frames
 from ringhold.node.server.methods import CLUSTER, KV, METHODS
 from ringhold.ring.topology import FEATURE_LEVEL
 

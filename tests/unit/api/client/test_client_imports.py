@@ -33,7 +33,7 @@ def loaded_by(program: str) -> set[str]:
 def test_importing_the_client_loads_little() -> None:
     """It loads no modules that only nodes and the command line need."""
     modules = loaded_by("import ringhold; ringhold.Client")
-    assert not {*HEAVY, "cryptography", "ringhold.node", "ringhold.api._internal.filters"} & modules
+    assert not {*HEAVY, "cryptography", "ringhold.node", "ringhold.core.language.filters"} & modules
     assert "ringhold.api.client._async" not in modules
     standard = {name for name in modules if name.partition(".")[0] in sys.stdlib_module_names}
     assert len(modules - standard) <= MODULES_MAX

@@ -4,10 +4,10 @@ import pytest
 from support.client_core import ENDPOINTS, core_with_topology, error, new_core, next_send, topology
 
 from ringhold import Set, Unsupported
-from ringhold.api._internal.wire.old_clusters import CLUSTER_LEVEL_MIN
 from ringhold.api.client._core.calls import AttemptFailed, Fail, ResponseReceived
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
+from ringhold.core.wire.old_clusters import CLUSTER_LEVEL_MIN
 from ringhold.ring.topology import FEATURE_LEVEL_MIN
 
 OLD = FEATURE_LEVEL_MIN - 1

@@ -6,10 +6,10 @@ from random import Random
 import pytest
 from support.client_core import error
 
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client._core.retry_groups import RetryGroup
 from ringhold.api.client._core.retry_state import MutationRetryState, draw_request_id
 from ringhold.api.errors import error_for
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
 
 LOST = ("CONNECTION_LOST", "CONNECTION_LOST")
 SAME_COMMAND, NEXT_COMMAND = 1, MUTATIONS_PER_COMMAND_MAX

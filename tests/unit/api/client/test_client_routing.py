@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from ringhold.api._internal.proximity import Proximity
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.routing import Routing
 from ringhold.api.client._transport.channel_pool import ChannelPool
@@ -12,6 +11,7 @@ from ringhold.api.client._transport.tls import ClientTls
 from ringhold.api.errors import ClusterMismatch, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import Header
+from ringhold.core.wire.proximity import Proximity
 from ringhold.ring.topology import FEATURE_LEVEL
 
 NORMAL = cluster_pb2.NODE_STATE_NORMAL

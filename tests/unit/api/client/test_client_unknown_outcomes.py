@@ -4,10 +4,10 @@ from typing import Any
 
 from support.client_core import PARTITIONS, batch_results, core_with_topology, error, fail_attempts, only_call
 
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.api.client._core.calls import AttemptFailed, Finish, ResponseReceived
 from ringhold.api.client.operations import Set
 from ringhold.api.errors import RingholdError
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.ring.hashing import partition_of
 
 

@@ -1,8 +1,8 @@
 """The present records of a watch and its changes give each key's states in order."""
 
 from ringhold import Change, ChangeKind, Record
-from ringhold.api._internal.wire.watch_token import WatchToken
 from ringhold.api.client._core.present_records import PresentRecords
+from ringhold.core.wire.watch_token import WatchToken
 from ringhold.ring.hashing import partition_of
 
 

@@ -12,9 +12,9 @@ from ringhold import Incomplete, Match, Record
 from ringhold.api.client._core.stored_pages import stored_items
 from ringhold.api.client._core.wire import found_record
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.router.records import fill_record
-from ringhold.node.statemachine import encoding
-from ringhold.node.storage.keyspace import make_pair
+from ringhold.node.requests.router.records import fill_record
+from ringhold.node.state.statemachine import encoding
+from ringhold.node.state.storage.keyspace import make_pair
 
 PARTS = st.lists(st.sampled_from([b"\x00", b"\x01", b"\xff", b"\x80", b"a"]), max_size=6).map(b"".join)
 ENTRIES = st.lists(st.tuples(st.sampled_from(["a", "é", "a\0"]), PARTS), max_size=3)

@@ -5,10 +5,10 @@ from math import inf
 import pytest
 
 from ringhold import Compacted, InDoubt, TimedOut, Unavailable
-from ringhold.api._internal.wire.status import to_operation_error
-from ringhold.api._internal.wire.watch_token import WatchToken
 from ringhold.api.client._core.watch_stream import UNREAD_BYTES_MAX, WatchMultiplexer, WatchState
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ringhold.core.wire.status import to_operation_error
+from ringhold.core.wire.watch_token import WatchToken
 
 
 def token(revision: int) -> bytes:

@@ -7,9 +7,9 @@ import pytest
 from ringhold import Client, Tls
 from ringhold.api.client._transport.contexts import read_text
 from ringhold.api.limits import MIB
+from ringhold.node.base.tls.creation import hosts_in
+from ringhold.node.base.tls.credentials import TlsFiles, read_files
 from ringhold.node.cli.settings import settings_in_file
-from ringhold.node.tls.creation import hosts_in
-from ringhold.node.tls.credentials import TlsFiles, read_files
 
 READERS = {
     "configuration": settings_in_file,

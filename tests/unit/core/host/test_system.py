@@ -10,7 +10,7 @@ from typing import NoReturn
 import pytest
 
 import ringhold
-from ringhold.api._internal.host import system
+from ringhold.core.host import system
 
 
 @pytest.mark.parametrize(("number", "falls_back"), [(errno.ENOTSUP, True), (errno.EIO, False)])
@@ -44,7 +44,7 @@ def test_a_closed_pipe_is_an_invalid_argument_only_on_windows(monkeypatch: pytes
 
 @pytest.mark.long
 def test_no_other_module_uses_what_a_system_lacks() -> None:
-    """They call api/_internal/host/system.py."""
+    """They call core/host/system.py."""
     lacking = re.compile(r"os\.(fsync|fdatasync|posix_fallocate|fchmod)\(|time\.CLOCK_|import fcntl|pthread_sigmask\(")
     root = Path(ringhold.__file__).parent
     modules = [path for folder in ("api", "gossip", "node") for path in (root / folder).rglob("*.py")]

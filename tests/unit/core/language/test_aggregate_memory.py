@@ -7,11 +7,11 @@ from itertools import product
 
 import pytest
 
-from ringhold.api._internal.aggregates.accumulation import Accumulation
-from ringhold.api._internal.aggregates.notation import NamedAggregation
-from ringhold.api._internal.aggregates.results import Report
-from ringhold.api._internal.aggregates.values import packed, ranked, unranked
-from ringhold.api._internal.slicing import finished
+from ringhold.core.language.aggregates.accumulation import Accumulation
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.aggregates.results import Report
+from ringhold.core.language.aggregates.values import packed, ranked, unranked
+from ringhold.core.language.slicing import finished
 
 
 def test_packed_values_compare_as_the_values_do():

@@ -17,13 +17,13 @@ from model.aggregates import MODEL_FIELDS, Invalid, Question
 from model.worlds import FIELDS, TEXTS
 
 from ringhold import Conflict, Incomplete, Index, InvalidRequest, ModelMismatch
-from ringhold.api._internal.aggregates.accumulation import Accumulation
-from ringhold.api._internal.aggregates.aggregations import decode_aggregation
-from ringhold.api._internal.aggregates.notation import NamedAggregation, as_stored
-from ringhold.api._internal.aggregates.results import Report
-from ringhold.api._internal.slicing import finished
-from ringhold.api.client._models.model_aggregates import resolve_in_model
+from ringhold.api.client._collections.queries.aggregates import resolve_in_model
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
+from ringhold.core.language.aggregates.accumulation import Accumulation
+from ringhold.core.language.aggregates.aggregations import decode_aggregation
+from ringhold.core.language.aggregates.notation import NamedAggregation, as_stored
+from ringhold.core.language.aggregates.results import Report
+from ringhold.core.language.slicing import finished
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
 

@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from model import filters
 
 from ringhold import InvalidRequest
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes import caseless
-from ringhold.api._internal.indexes.caseless import folded
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ringhold.api._internal.indexes.index_values import encode_index_value
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes import caseless
+from ringhold.core.language.indexes.caseless import folded
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.indexes.index_values import encode_index_value
 
 LIGHTEST_MARK = "\u0334"
 HEAVIEST_MARK = "\u035d"

@@ -11,12 +11,12 @@ from uuid import UUID
 import pytest
 
 from ringhold import Conflict, InvalidRequest, Patch
-from ringhold.api._internal.documents.edits import Edit, EditKind, edits_in
-from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api.client._core.record_changes import patched_value
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.edits import Edit, EditKind, edits_in
+from ringhold.core.language.documents.merge_patch import NotPatchable, Patcher
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.time_zones import TimeZone
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 

@@ -10,11 +10,11 @@ from uuid import UUID
 import pytest
 
 from benchmarks.python_calls import counting_calls
-from ringhold.api._internal.documents.merge_patch import Patcher
-from ringhold.api._internal.filters import evaluation
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.slicing import finished
-from ringhold.node.statemachine.cost import Cost
+from ringhold.core.language.documents.merge_patch import Patcher
+from ringhold.core.language.filters import evaluation
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.statemachine.cost import Cost
 
 SAME_HASH = [sys.hash_info.modulus * number for number in range(1, 1_000)]
 IN_MANY_ZONES = [{"$date": "2020-01-01T10:00", "$zone": f"+0{each // 60}:{each % 60:02}"} for each in range(300)]

@@ -9,16 +9,16 @@ from uuid import UUID
 
 import pytest
 
-from ringhold.api._internal.filters.documents import FieldReader
-from ringhold.api._internal.filters.parsing import (
+from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.core.language.filters.documents import FieldReader
+from ringhold.core.language.filters.parsing import (
     CONDITIONS_MAX,
     FILTER_BYTES_MAX,
     OPERANDS_MAX,
     filter_text,
     parse_filter,
 )
-from ringhold.api._internal.slicing import finished
-from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.core.language.slicing import finished
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
 SOME_UUID = UUID("00112233-4455-6677-8899-aabbccddeeff")

@@ -12,18 +12,18 @@ from hypothesis import given
 from hypothesis import strategies as st
 from simulation.checkers.index_model import rows_of
 
-from ringhold.api._internal.documents import json_texts
-from ringhold.api._internal.documents.merge_patch import Patcher
-from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition, why_outdated
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ringhold.api._internal.indexes.index_fields import IndexField, split_field_list
-from ringhold.api._internal.indexes.index_values import decode_index_value
-from ringhold.api._internal.indexes.time_zones import TimeZone
-from ringhold.api._internal.values.paths import escaped_name
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.node.indexes.requested import new_definition
+from ringhold.core.language.documents import json_texts
+from ringhold.core.language.documents.merge_patch import Patcher
+from ringhold.core.language.indexes.field_values import ENTRIES_MAX
+from ringhold.core.language.indexes.index_definitions import IndexDefinition, why_outdated
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.indexes.index_fields import IndexField, split_field_list
+from ringhold.core.language.indexes.index_values import decode_index_value
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.values.paths import escaped_name
+from ringhold.node.control.indexes.requested import new_definition
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 REFUSED = None

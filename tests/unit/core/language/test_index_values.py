@@ -11,9 +11,9 @@ from uuid import UUID
 import pytest
 
 from ringhold import InvalidRequest, decode_index_value, encode_index_value
-from ringhold.api._internal.indexes.index_values import encode_index_range
+from ringhold.core.language.indexes.index_values import encode_index_range
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "internals" / "formats.md"
+PAGE = Path(__file__).resolve().parents[4] / "docs" / "internals" / "formats.md"
 PARSERS: Mapping[str, Callable[[str], Any]] = {
     "text": str,
     "bool": lambda text: {"false": False, "true": True}[text],

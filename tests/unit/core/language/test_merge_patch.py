@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
 from ringhold.api.errors import InvalidRequest
+from ringhold.core.language.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
 
 RFC_7396 = [
     ('{"a":"b"}', '{"a":"c"}', '{"a":"c"}'),

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from pydantic import create_model
 
+from ringhold.api.client._collections.writes.writer import ModelWriter
 from ringhold.api.client._core.value_codecs import CODECS
-from ringhold.api.client._models.model_writes import ModelWriter
 
 encode = CODECS["json"].encode
 Row = make_dataclass("Row", ["it"])

@@ -2,8 +2,8 @@
 
 import pytest
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 
 FIELDS = {
     "missing": "",

@@ -10,15 +10,15 @@ from types import SimpleNamespace
 import pytest
 
 from ringhold import InvalidRequest
-from ringhold.api._internal.documents.json_texts import PIECE_BYTES
-from ringhold.api._internal.filters import pattern_automaton, patterns
-from ringhold.api._internal.filters.conditions import And, Prefix
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.filters.pattern_automaton import folded
-from ringhold.api._internal.filters.pattern_characters import Dialect, case_variants, shorthand_test
-from ringhold.api._internal.filters.python_patterns import without_dialects
-from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
-from ringhold.api.client._models.model_selections import ModelFilter
+from ringhold.api.client._collections.queries.selections import ModelFilter
+from ringhold.core.language.documents.json_texts import PIECE_BYTES
+from ringhold.core.language.filters import pattern_automaton, patterns
+from ringhold.core.language.filters.conditions import And, Prefix
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.filters.pattern_automaton import folded
+from ringhold.core.language.filters.pattern_characters import Dialect, case_variants, shorthand_test
+from ringhold.core.language.filters.python_patterns import without_dialects
+from ringhold.core.language.slicing import WORK_PER_SLICE, finished
 
 
 def holds(condition, value):

@@ -7,16 +7,16 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ringhold.api._internal.aggregates.aggregations import Field
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes import time_zones, zone_histories
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.time_zones import TimeZone, abbreviated
 from ringhold.api.client._core.declared_indexes import declared_index_of, outdated_text
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.node.indexes.requested import asks_for, asks_for_successor
-from ringhold.node.statemachine.catalog import definition_of, entry_of
+from ringhold.core.language.aggregates.aggregations import Field
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes import time_zones, zone_histories
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.time_zones import TimeZone, abbreviated
+from ringhold.node.control.indexes.requested import asks_for, asks_for_successor
+from ringhold.node.state.statemachine.catalog import definition_of, entry_of
 
 ODD_ZONES = ["Europe/Dublin", "Asia/Gaza", "Asia/Tokyo", "Pacific/Apia", "America/Nuuk", "Australia/Lord_Howe"]
 

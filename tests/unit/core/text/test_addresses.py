@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api._internal.wire.addresses import InvalidAddress, is_dns_name, is_loopback, parse_address
+from ringhold.core.text.addresses import InvalidAddress, is_dns_name, is_loopback, parse_address
 
 
 def test_addresses() -> None:

@@ -4,7 +4,7 @@ from base64 import b64encode, urlsafe_b64encode
 
 import pytest
 
-from ringhold.api._internal.documents.base64url import decode_base64url
+from ringhold.core.language.documents.base64url import decode_base64url
 
 
 @pytest.mark.parametrize("encode", [urlsafe_b64encode, b64encode])

@@ -1,6 +1,6 @@
 """Bulk jobs send more while the cluster answers quickly, and less when it does not."""
 
-from ringhold.api._internal.batch_sizes import INITIAL_RECORDS, QUICK_S, BatchSizes
+from ringhold.core.wire.batch_sizes import INITIAL_RECORDS, QUICK_S, BatchSizes
 
 SLOW_S = 2 * QUICK_S
 

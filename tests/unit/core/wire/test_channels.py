@@ -14,12 +14,12 @@ from support.polling import poll_until
 from support.relay import relay_to
 
 from ringhold import AsyncClient, Client, RingholdError
-from ringhold.api._internal.wire.channels import Options, keepalive, open_async_channel
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits
-from ringhold.node.peers import grpc_snapshots, network_transport, raft_websocket
-from ringhold.node.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
+from ringhold.core.wire.channels import Options, keepalive, open_async_channel
+from ringhold.node.cluster.peers import grpc_snapshots, network_transport, raft_websocket
+from ringhold.node.cluster.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
 from ringhold.node.process.servers import make_grpc_server
 
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "grpc_proxy", "HTTP_PROXY", "HTTPS_PROXY")

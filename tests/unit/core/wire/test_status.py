@@ -12,14 +12,6 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from google.rpc.status_pb2 import Status
 from support.fake_server import FakeCluster, Fault, fake_cluster
 
-from ringhold.api._internal.wire.status import (
-    as_repeatable,
-    from_operation_error,
-    from_rpc_error,
-    from_status,
-    to_operation_error,
-    to_status,
-)
 from ringhold.api.errors import (
     CLASS_BY_REASON,
     CODE_BY_REASON,
@@ -34,8 +26,16 @@ from ringhold.api.errors import (
     error_for,
 )
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, OperationError, SetRequest, SetResponse
+from ringhold.core.wire.status import (
+    as_repeatable,
+    from_operation_error,
+    from_rpc_error,
+    from_status,
+    to_operation_error,
+    to_status,
+)
 
-ERRORS_PAGE = Path(__file__).parents[3] / "docs/reference/errors.md"
+ERRORS_PAGE = Path(__file__).parents[4] / "docs/reference/errors.md"
 DETAILS = {"limit": "4096", "name": "Köln"}
 
 

@@ -3,10 +3,10 @@
 import pytest
 
 from ringhold.api.limits import MIB, Limits
-from ringhold.node import memory_budget
+from ringhold.node.base import memory_budget
+from ringhold.node.base.memory_budget import MemoryBudget, default_budget_bytes
 from ringhold.node.cli.settings import Given, make_config
-from ringhold.node.memory_budget import MemoryBudget, default_budget_bytes
-from ringhold.node.storage.opening import table_exports_max
+from ringhold.node.state.storage.opening import table_exports_max
 
 GIB = 1024 * MIB
 V1, V2 = "sys/fs/cgroup/memory", "sys/fs/cgroup"

@@ -10,7 +10,7 @@ from support.virtual_time import end_tasks, pass_time, run_ready_tasks, virtual_
 
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.node.server.admission.admission import BURST_QUERIES, QUERIES, WRITES, Lane, RequestBytes
 from ringhold.node.server.admission.patient_requests import PatientRequests
 

@@ -20,12 +20,12 @@ from ringhold.api.errors import (
 )
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.base.runtime.clock import BootClock
 from ringhold.node.node import RunningNode
-from ringhold.node.runtime.clock import BootClock
 from ringhold.node.server.dispatcher import RESPONSE_MARGIN_S
 from ringhold.node.server.http import health_check, live
 from ringhold.node.server.methods import KV, METHODS
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.state.storage.engine import EngineFailed
 
 
 class StoppedClock:

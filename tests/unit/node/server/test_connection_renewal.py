@@ -9,9 +9,9 @@ from support.gossip import member
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.admin.catching_up import PATIENCE_S
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.control.admin.catching_up import PATIENCE_S
 from ringhold.node.process.connection_renewal import SPREAD_S, arrivals_in, renew_after_arrivals
-from ringhold.node.runtime.clock import LoopClock
 from ringhold.ring.topology import NodeRecord, NodeState
 
 CACHE_S = 30

@@ -17,10 +17,11 @@ from hypothesis import strategies as st
 from support.console import SECRETS, console_context
 from support.rest import rest_node
 
-from ringhold.api._internal.slicing import finished, per_slice
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.core.language.slicing import finished, per_slice
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.admin.health_advice import HEALTH_ADVICE
+from ringhold.node.control.admin.health_advice import HEALTH_ADVICE
+from ringhold.node.requests.usage.service import unfinished_error
 from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
 from ringhold.node.server.console.on_demand import ConsoleOnDemand
 from ringhold.node.server.console.pages.activity import stage_spans
@@ -32,7 +33,6 @@ from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
 from ringhold.node.server.console.value_display import editable_value, edited_value, key_in_form, key_text, typed_value
 from ringhold.node.server.http_connections import serving_http
-from ringhold.node.usage.service import unfinished_error
 from ringhold.ring.access import (
     ACCESS_BYTES_MAX,
     ENDED_SESSIONS_MAX,
@@ -48,7 +48,7 @@ from ringhold.ring.access import (
     has_ended,
 )
 
-ROOT = Path(__file__).resolve().parents[3]
+ROOT = Path(__file__).resolve().parents[4]
 SOURCE = ROOT / "node" / "server" / "console"
 TRICKY = st.lists(st.sampled_from([b"\r", b"\n", b"\\", b'"', b" ", b"x41", b"\xff", b"\0", "\xa0".encode()]))
 

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.api._internal.documents.json_layout import readable_json
-from ringhold.api._internal.slicing import finished
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
+from ringhold.core.language.documents.json_layout import readable_json
+from ringhold.core.language.slicing import finished
 from ringhold.node.server.console.record_table import COLUMNS_MAX, record_table
 from ringhold.node.server.console.value_display import Notation, editable_value, edited_value, shown_value, typed_value
 

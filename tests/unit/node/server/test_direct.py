@@ -10,12 +10,12 @@ from support.call_server import dispatcher_of
 from support.direct import RawDirect, direct_server, request_frame
 from support.polling import poll_until
 
-from ringhold.api._internal.wire import frames
-from ringhold.api._internal.wire.frames import encode_frame
-from ringhold.api._internal.wire.status import from_status
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.memory_budget import MemoryBudget
+from ringhold.core.wire import frames
+from ringhold.core.wire.frames import encode_frame
+from ringhold.core.wire.status import from_status
+from ringhold.node.base.memory_budget import MemoryBudget
 from ringhold.node.server.direct import connection
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User

@@ -89,9 +89,9 @@ async def test_a_token_that_expires_after_the_admission_is_refused(monkeypatch):
     """Although the rules are the same."""
     node = Node(RULES.changed([Token(sha256(b"short").digest(), "ann", expires_at_ms=2_000)]))
     caller = plain_caller("short")
-    monkeypatch.setattr("ringhold.node.runtime.clock.time", SimpleNamespace(time_ns=lambda: 10**9))
+    monkeypatch.setattr("ringhold.node.base.runtime.clock.time", SimpleNamespace(time_ns=lambda: 10**9))
     node.calls.admit(SET, caller)
-    monkeypatch.setattr("ringhold.node.runtime.clock.time", SimpleNamespace(time_ns=lambda: 2 * 10**9))
+    monkeypatch.setattr("ringhold.node.base.runtime.clock.time", SimpleNamespace(time_ns=lambda: 2 * 10**9))
     with pytest.raises(RingholdError, match="has expired"):
         await node.calls.call(SET, REQUEST, caller, None)
 

@@ -2,10 +2,10 @@
 
 import logging
 
-from ringhold.api._internal.wire.status import to_grpc_status, to_operation_error
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2
+from ringhold.core.wire.status import to_grpc_status, to_operation_error
 from ringhold.node.logs import make_formatter
 from ringhold.node.server.access.access_control import audited_text
 from ringhold.node.server.rest.problems import problem_json

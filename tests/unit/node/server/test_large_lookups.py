@@ -13,11 +13,11 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.merge import VALUE_END
 from ringhold.api.errors import error_for
 from ringhold.api.proto.api.distributed_storage_engine_pb2 import GetByIndexRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.core.wire.merge import VALUE_END
+from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.node.server import distributed_storage_engine
 from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.node.server.methods import METHODS, SIMPLE

@@ -17,17 +17,17 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
-from ringhold.api._internal import slicing
 from ringhold.api.errors import error_for
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.gateway import leader_service
-from ringhold.node.query import large_queries
-from ringhold.node.query.leader import large_reads, local_query
-from ringhold.node.query.leader.forecasts import Forecast
-from ringhold.node.query.leader.read_order import OVERTAKING_S_MAX, ReadOrder
-from ringhold.node.runtime import slices
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.core.language import slicing
+from ringhold.node.base.runtime import slices
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.requests import leader_service
+from ringhold.node.requests.query import large_queries
+from ringhold.node.requests.query.leader import large_reads, local_query
+from ringhold.node.requests.query.leader.forecasts import Forecast
+from ringhold.node.requests.query.leader.read_order import OVERTAKING_S_MAX, ReadOrder
 from ringhold.node.server.admission.admission import Admission
 from ringhold.node.server.methods import KV, METHODS, QUERIES
 from ringhold.ring.topology import group_of_partition

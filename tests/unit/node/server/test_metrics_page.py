@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from ringhold.api._internal.slicing import WORK_PER_SLICE
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.histogram import Histogram
+from ringhold.core.language.slicing import WORK_PER_SLICE
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.histogram import Histogram
 from ringhold.node.server.metrics.metric_families import Family, counter, gauge, histogram
 from ringhold.node.server.metrics.metrics_page import METRICS_SHARE_MAX, MetricsPage
 

@@ -12,11 +12,11 @@ from support.polling import poll_until
 from support.small_cluster import REPLY_LOST, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import Code, InDoubt, InvalidRequest, Overloaded, Reason, code_of, error_for, in_doubt
 from ringhold.api.limits import Limits
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as simple
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.wire.status import from_rpc_error
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.grpc.services import PUSHBACK_KEY, client_services, pushback_ms
 from ringhold.node.server.methods import KV, METHODS, QUERIES, SIMPLE

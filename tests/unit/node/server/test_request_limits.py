@@ -6,9 +6,9 @@ import grpc
 import pytest
 from support.rest import rest_node
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.core.wire.status import from_rpc_error
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.ring.access import AccessRules, Token, User
 

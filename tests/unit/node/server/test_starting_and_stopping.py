@@ -8,10 +8,10 @@ import pytest
 from support.call_server import dispatcher_of, serving
 from support.polling import poll_until
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import CLIENT_RELEASE_KEY, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.status import from_rpc_error
 from ringhold.node.server import dispatcher
 from ringhold.node.server.methods import KV, METHODS
 

@@ -16,8 +16,8 @@ from support.http2 import PREFACE
 from support.node_certificates import certificates, tls_of
 from support.raw_http2 import SETTINGS, frame, request
 
-from ringhold.api._internal.wire.frames import PREAMBLE
 from ringhold.api.limits import KIB
+from ringhold.core.wire.frames import PREAMBLE
 from ringhold.node.server.http2 import connection
 from ringhold.node.server.http2.server import wait_until
 

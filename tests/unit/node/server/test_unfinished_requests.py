@@ -12,11 +12,11 @@ from aiohttp import web
 from support.call_server import call_server
 from support.rest import request_bytes, rest_node
 
-from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
-from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.peers.peer_methods import PeerMethod, peer_service
+from ringhold.core.wire.status import from_rpc_error
+from ringhold.node.base.memory_budget import MemoryBudget
+from ringhold.node.cluster.peers.peer_methods import PeerMethod, peer_service
 from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http_connections import serving_http

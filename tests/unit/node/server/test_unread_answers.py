@@ -13,9 +13,9 @@ from support.virtual_time import eventually
 from ringhold.api.errors import InDoubt, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.requests.watch.selections import WatchSelection
 from ringhold.node.server import watch_call
 from ringhold.node.server.methods import KV, METHODS
-from ringhold.node.watch.selections import WatchSelection
 
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 LIMITS = Limits(unread_answer_bytes_max=4 * MIB)

@@ -12,9 +12,9 @@ import msgspec
 import pytest
 from pydantic import AfterValidator, BaseModel, PlainSerializer, PlainValidator, create_model, model_validator
 
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.object_copies import detached
+from ringhold.api.client._collections.schema.object_copies import detached
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
 
 
 def merged(lines):

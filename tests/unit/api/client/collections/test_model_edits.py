@@ -11,11 +11,11 @@ import pydantic
 import pytest
 
 from ringhold import ModelMismatch
-from ringhold.api._internal.documents.edits import edits_in
-from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
+from ringhold.core.language.documents.edits import edits_in
+from ringhold.core.language.documents.merge_patch import NotPatchable, Patcher
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 

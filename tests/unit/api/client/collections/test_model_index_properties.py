@@ -25,10 +25,10 @@ from pydantic import (
 )
 
 from ringhold import Index
-from ringhold.api._internal.indexes.index_derivation import Deriver
-from ringhold.api._internal.indexes.index_values import encode_index_value
-from ringhold.api.client._models.model_indexes import ModelIndex
-from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._collections.indexes.definitions import ModelIndex
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.indexes.index_values import encode_index_value
 
 Size = IntEnum("Size", ["SMALL", "LARGE"])
 VALUES = {

@@ -10,12 +10,12 @@ from msgspec import UNSET
 from pydantic import AfterValidator, BaseModel, Field, PlainSerializer
 
 from ringhold import Index, InvalidRequest, ModelMismatch
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.slicing import finished
-from ringhold.api.client._models.model_conditions import path_reader, shown_at
-from ringhold.api.client._models.model_lookups import lookup_in
-from ringhold.api.client._models.model_selections import PlannedSelection
-from ringhold.api.client._models.model_shards import keys_of
+from ringhold.api.client._collections.queries.conditions import path_reader, shown_at
+from ringhold.api.client._collections.queries.lookups import lookup_in
+from ringhold.api.client._collections.queries.selections import PlannedSelection
+from ringhold.api.client._collections.schema.shards import keys_of
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.slicing import finished
 
 VALUES = ["a", "5", '"\0', "\ud800", 0, 5, 10**30, UUID(int=5)]
 DIRECT = ["text", "optional", "default", "number", "id", "generated", "validated"]

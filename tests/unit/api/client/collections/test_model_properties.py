@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from support.generated_models import KINDS, LIBRARIES, PLAIN_KINDS, FieldPlan, Kind, ModelPlan, model_plans
 
 from ringhold import ModelMismatch, Patch
-from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher, check_patch
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.models import model_fields
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.schema.models import model_fields
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
 from ringhold.api.proto.ringhold.v1.kv_pb2 import PatchRequest
+from ringhold.core.language.documents.merge_patch import NotPatchable, Patcher, check_patch
 
 pytestmark = pytest.mark.long
 

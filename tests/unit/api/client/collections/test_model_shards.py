@@ -13,7 +13,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ringhold import AnyOf, Between, InvalidRequest, ModelMismatch, StartsWith
-from ringhold.api.client._models.model_shards import ShardKey, keys_of
+from ringhold.api.client._collections.schema.shards import ShardKey, keys_of
 from ringhold.ring.hashing import hashed_part
 
 ID = UUID("0b7e5c1a-0000-4000-8000-00000000abcd")

@@ -17,11 +17,11 @@ from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PlainSerial
 from support.generated_models import REPEATED_HOUR, Card, Cash, Dog, Email, HighPoint, Pet, Point, Revealed, Twin
 
 from ringhold import Codec, InvalidRequest, ModelMismatch
-from ringhold.api._internal.documents.untyped_json import encode_patched, encode_untyped
-from ringhold.api.client._models.model_loading import load_model
-from ringhold.api.client._models.model_patches import ModelPatch
-from ringhold.api.client._models.model_writes import ModelWriter
-from ringhold.api.client._models.unknown_fields import remembered
+from ringhold.api.client._collections.schema.loading import load_model
+from ringhold.api.client._collections.unknown_fields import remembered
+from ringhold.api.client._collections.writes.patches import ModelPatch
+from ringhold.api.client._collections.writes.writer import ModelWriter
+from ringhold.core.language.documents.untyped_json import encode_patched, encode_untyped
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
 Hashed = Annotated[str, AfterValidator(lambda text: f"#{text}")]

@@ -7,7 +7,7 @@ import pydantic
 import pytest
 
 from ringhold import Client
-from ringhold.api.client._models.pydantic_versions import REQUIREMENT
+from ringhold.api.client._collections.schema.pydantic_versions import REQUIREMENT
 
 User = pydantic.create_model("User", name=str)
 Team = make_dataclass("Team", [("users", dict[str, list[User]] | None)])
@@ -36,4 +36,4 @@ def test_any_other_model_or_version_is_accepted(client, monkeypatch, model, vers
 
 
 def test_the_package_and_its_extra_require_the_same_versions():
-    assert (Path(__file__).parents[3] / "setup.cfg").read_text().count(f"    {REQUIREMENT}\n") == 2
+    assert (Path(__file__).parents[5] / "setup.cfg").read_text().count(f"    {REQUIREMENT}\n") == 2

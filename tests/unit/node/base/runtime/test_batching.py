@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from support.virtual_time import virtual_time
 
-from ringhold.node.runtime.batching import ITERATIONS_MAX, coalesce
+from ringhold.node.base.runtime.batching import ITERATIONS_MAX, coalesce
 
 
 @pytest.mark.parametrize(("iteration_s", "iterations"), [(0.0001, ITERATIONS_MAX), (0.025, 3), (0.1, 1)])

@@ -9,10 +9,10 @@ from contextlib import ExitStack
 import pytest
 
 from ringhold.api.limits import MIB
-from ringhold.node import memory_budget
-from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.runtime import descriptors
-from ringhold.node.runtime.descriptors import LOG_INTERVAL_S, DescriptorGuard, close_connections, used_descriptors
+from ringhold.node.base import memory_budget
+from ringhold.node.base.memory_budget import MemoryBudget
+from ringhold.node.base.runtime import descriptors
+from ringhold.node.base.runtime.descriptors import LOG_INTERVAL_S, DescriptorGuard, close_connections, used_descriptors
 
 
 class SteppedClock:

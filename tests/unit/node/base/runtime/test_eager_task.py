@@ -5,7 +5,7 @@ import gc
 
 import pytest
 
-from ringhold.node.runtime.eager_task import EagerTask
+from ringhold.node.base.runtime.eager_task import EagerTask
 
 
 async def started(work) -> tuple[EagerTask, bool]:

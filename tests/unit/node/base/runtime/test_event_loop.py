@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from ringhold.node.runtime import event_loop
-from ringhold.node.runtime.event_loop import NodeEventLoop, next_idle_slice, next_slice
+from ringhold.node.base.runtime import event_loop
+from ringhold.node.base.runtime.event_loop import NodeEventLoop, next_idle_slice, next_slice
 
 
 @pytest.fixture(autouse=True)

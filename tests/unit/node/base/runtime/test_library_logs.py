@@ -20,10 +20,10 @@ from support.network_peers import peers, serve_http
 
 from ringhold.gossip.core.wire import ROUTES
 from ringhold.gossip.http import ClusterGuard
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.runtime.library_logs import LibraryLogFilter
+from ringhold.node.base.runtime.log_limit import INTERVAL_S_MAX, KEYS_MAX, LogRateLimit
 from ringhold.node.logs import configure_logs, get_logger
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.runtime.library_logs import LibraryLogFilter
-from ringhold.node.runtime.log_limit import INTERVAL_S_MAX, KEYS_MAX, LogRateLimit
 from ringhold.node.server.grpc.standard_services import add_standard_services
 
 CHUNKED = b"POST /gossip/v1/ping HTTP/1.1\r\nHost: x\r\nRinghold-Cluster: c\r\nTransfer-Encoding: chunked\r\n\r\n"

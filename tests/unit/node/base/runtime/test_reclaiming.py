@@ -10,8 +10,8 @@ import weakref
 import pytest
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.reclaiming import reclaim_memory
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.reclaiming import reclaim_memory
 
 pytestmark = pytest.mark.long
 
@@ -52,7 +52,7 @@ async def test_a_process_with_much_room_is_measured_rarely():
 
 COPIES = """
 import resource, sys
-from ringhold.node.runtime.reclaiming import keep_freed_memory
+from ringhold.node.base.runtime.reclaiming import keep_freed_memory
 keep_freed_memory(int(sys.argv[1]))
 record = b"x" * 2**20
 for _ in range(2):

@@ -4,7 +4,7 @@ import asyncio
 
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.node.runtime.shared_slots import SharedSlots
+from ringhold.node.base.runtime.shared_slots import SharedSlots
 
 
 @virtual_time

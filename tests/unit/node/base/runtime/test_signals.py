@@ -14,8 +14,8 @@ import pytest
 from support.nodes import node_processes, running_nodes, wait_until
 from support.skips import skip_without
 
+from ringhold.node.base.shutdown.shutdown import StopSignals
 from ringhold.node.process.stopping import install_signal_handlers
-from ringhold.node.shutdown.shutdown import StopSignals
 
 IN_A_CONTAINER = ("unshare", "--pid", "--fork", "--kill-child")
 """Run a command as process 1, to which the kernel passes only signals that it has handlers for."""
@@ -67,7 +67,7 @@ def test_signal_handlers_are_installed_first() -> None:
     """This happens before any slow import."""
     script = "import ringhold.__main__, sys; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True, text=True).stdout.split()
-    assert "ringhold.node.runtime.signals" in loaded
+    assert "ringhold.node.base.runtime.signals" in loaded
     assert {"asyncio", "dataclasses", "typer", "grpc", "ringhold.node.cli.app"}.isdisjoint(loaded)
 
 

@@ -8,35 +8,35 @@ from pathlib import Path
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.slicing import NEEDS_MEMORY
-from ringhold.node.runtime.slices import Slice, with_pauses
+from ringhold.core.language.slicing import NEEDS_MEMORY
+from ringhold.node.base.runtime.slices import Slice, with_pauses
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[5]
 
 FOR_CLIENTS = {"matches": {1}, "entries": {2}, "patched": {3, 4}, "field": {2}, "by": range(5)}
 """The methods that run a computation to its end, with the numbers of their arguments."""
 
 MAY_FINISH = {
-    "api/_internal/documents/patch_names.py: check_names": "for clients",
-    "api/_internal/slicing.py: finished": "for clients",
-    "api/_internal/aggregates/results.py: by": "for clients",
-    "api/_internal/documents/merge_patch.py: field": "for clients",
-    "api/_internal/documents/merge_patch.py: patched": "for clients",
-    "api/_internal/filters/parsing.py: matches": "for clients",
-    "api/_internal/indexes/index_derivation.py: entries": "for clients",
-    "api/_internal/aggregates/values.py: read_value": "decodes at most STORED_BYTES_MAX",
-    "api/_internal/documents/relations.py: field_relates": "decodes one text or number, which is one step",
-    "api/_internal/indexes/index_derivation.py: check_defaults": "derives from an empty record, without a filter",
-    "node/query/planning/field_bounds.py: _default_within": "derives from an empty record, without a filter",
-    "api/_internal/documents/merge_patch.py: charged": "passes the work on",
-    "api/_internal/filters/patterns.py: limited": "passes the work on",
-    "api/_internal/filters/patterns.py: within_work_limit": "passes the work on",
-    "node/query/leader/sorting.py: _uncounted": "passes the work on",
-    "node/statemachine/cost.py: counting": "passes the work on",
-    "node/reading/filtered_queries.py: test": "passes the work on",
-    "node/reading/queries.py: projected": "passes the work on",
-    "node/runtime/eager_task.py: ": "runs coroutines",
-    "node/peers/raft_websocket.py: ": "runs a coroutine of aiohttp",
+    "core/language/documents/patch_names.py: check_names": "for clients",
+    "core/language/slicing.py: finished": "for clients",
+    "core/language/aggregates/results.py: by": "for clients",
+    "core/language/documents/merge_patch.py: field": "for clients",
+    "core/language/documents/merge_patch.py: patched": "for clients",
+    "core/language/filters/parsing.py: matches": "for clients",
+    "core/language/indexes/index_derivation.py: entries": "for clients",
+    "core/language/aggregates/values.py: read_value": "decodes at most STORED_BYTES_MAX",
+    "core/language/documents/relations.py: field_relates": "decodes one text or number, which is one step",
+    "core/language/indexes/index_derivation.py: check_defaults": "derives from an empty record, without a filter",
+    "node/requests/query/planning/field_bounds.py: _default_within": "derives from an empty record, without a filter",
+    "core/language/documents/merge_patch.py: charged": "passes the work on",
+    "core/language/filters/patterns.py: limited": "passes the work on",
+    "core/language/filters/patterns.py: within_work_limit": "passes the work on",
+    "node/requests/query/leader/sorting.py: _uncounted": "passes the work on",
+    "node/state/statemachine/cost.py: counting": "passes the work on",
+    "node/state/reading/filtered_queries.py: test": "passes the work on",
+    "node/state/reading/queries.py: projected": "passes the work on",
+    "node/base/runtime/eager_task.py: ": "runs coroutines",
+    "node/cluster/peers/raft_websocket.py: ": "runs a coroutine of aiohttp",
     "node/server/http2/header_frames.py: _continue_block": "reads one piece of a connection's input",
     "node/upgrade/": "runs while the node is stopped",
 }
@@ -71,7 +71,7 @@ def finishing_functions(source):
 @pytest.mark.long
 def test_a_node_runs_no_computation_to_its_end():
     """Use `yield from` or `with_pauses`. An exception needs a bound on its work that no user can raise."""
-    paths = [*ROOT.glob("node/**/*.py"), *ROOT.glob("api/_internal/**/*.py")]
+    paths = [*ROOT.glob("node/**/*.py"), *ROOT.glob("core/**/*.py")]
     found = [f"{path.relative_to(ROOT)}: {name}" for path in paths for name in finishing_functions(path.read_text())]
     assert [each for each in found if not each.startswith(tuple(MAY_FINISH))] == []
     assert [each for each in MAY_FINISH if not any(name.startswith(each) for name in found)] == []

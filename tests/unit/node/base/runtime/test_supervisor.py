@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from support.virtual_time import run_ready_tasks, virtual_time
 
-from ringhold.node.runtime.fatal import FatalError
-from ringhold.node.runtime.supervisor import Supervisor
+from ringhold.node.base.runtime.fatal import FatalError
+from ringhold.node.base.runtime.supervisor import Supervisor
 
 
 class Reports:

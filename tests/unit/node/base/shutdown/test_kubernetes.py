@@ -18,8 +18,8 @@ from support.fake_kubernetes import (
 )
 from support.ports import free_ports
 
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.shutdown.kubernetes import (
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.shutdown.kubernetes import (
     ANSWER_BYTES_MAX,
     AccountUnreadable,
     ApiRefused,
@@ -29,7 +29,7 @@ from ringhold.node.shutdown.kubernetes import (
     StatefulSetApi,
     check_status,
 )
-from ringhold.node.shutdown.policy import MalformedAnswer, StatefulSet, StopAction, StopActionUnknown
+from ringhold.node.base.shutdown.policy import MalformedAnswer, StatefulSet, StopAction, StopActionUnknown
 
 PATH = "/apis/apps/v1/namespaces/store/statefulsets/ringhold"
 TIMEOUT_S = 5.0

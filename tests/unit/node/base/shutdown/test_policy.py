@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from ringhold.node.shutdown.policy import (
+from ringhold.node.base.shutdown.policy import (
     MalformedAnswer,
     StatefulSet,
     StopAction,

@@ -9,10 +9,10 @@ from support.shutdown_fakes import FakeDecommission, FakeGuard, FakePolicy
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import ChangeRefused
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.shutdown.policy import StopAction
-from ringhold.node.shutdown.shutdown import (
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.base.shutdown.policy import StopAction
+from ringhold.node.base.shutdown.shutdown import (
     OUTAGE_S_MAX,
     POLICY_CHECK_INTERVAL_S,
     FixedPolicy,

@@ -9,8 +9,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from ringhold.node.tls.chain import authority_expiry
-from ringhold.node.tls.creation import new_certificate
+from ringhold.node.base.tls.chain import authority_expiry
+from ringhold.node.base.tls.creation import new_certificate
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
 

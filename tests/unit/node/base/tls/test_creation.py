@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
-from ringhold.node.tls.creation import (
+from ringhold.node.base.tls.creation import (
     CertificateAuthority,
     CertificateFiles,
     CreatedCertificate,
@@ -19,9 +19,9 @@ from ringhold.node.tls.creation import (
     uris_of,
     write_certificate,
 )
-from ringhold.node.tls.credentials import current_time
-from ringhold.node.tls.errors import CertificateError
-from ringhold.node.tls.subject import Subject
+from ringhold.node.base.tls.credentials import current_time
+from ringhold.node.base.tls.errors import CertificateError
+from ringhold.node.base.tls.subject import Subject
 
 
 def load(created: CreatedCertificate) -> x509.Certificate:

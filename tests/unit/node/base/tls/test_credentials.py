@@ -14,10 +14,10 @@ from support.node_certificates import certificates, files_of
 from support.nodes import run_ringhold
 from support.ports import free_ports
 
-from ringhold.node.tls import credentials
-from ringhold.node.tls.creation import CertificateAuthority, create_authority, new_certificate
-from ringhold.node.tls.credentials import TlsFiles, current_time, load_credentials
-from ringhold.node.tls.errors import CertificateError
+from ringhold.node.base.tls import credentials
+from ringhold.node.base.tls.creation import CertificateAuthority, create_authority, new_certificate
+from ringhold.node.base.tls.credentials import TlsFiles, current_time, load_credentials
+from ringhold.node.base.tls.errors import CertificateError
 
 BreakFiles: TypeAlias = Callable[[Path], object]
 

@@ -15,11 +15,11 @@ from support.grpc_servers import add_tls_port, make_http2_server
 from support.network_peers import wait_for
 from support.node_certificates import certificates, shorten_authority, tls_of
 
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.tls import credentials, node_tls
-from ringhold.node.tls.creation import CertificateAuthority
-from ringhold.node.tls.errors import CertificateError
-from ringhold.node.tls.node_tls import NodeTls
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.base.tls import credentials, node_tls
+from ringhold.node.base.tls.creation import CertificateAuthority
+from ringhold.node.base.tls.errors import CertificateError
+from ringhold.node.base.tls.node_tls import NodeTls
 
 
 @pytest.fixture(autouse=True)

@@ -20,14 +20,14 @@ from ringhold.gossip.core.member import Member, MemberState
 from ringhold.gossip.core.wire import encode
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import OtherCluster
-from ringhold.node.membership.bootstrap import Bootstrap
-from ringhold.node.membership.contact_failures import ContactFailures
-from ringhold.node.membership.formation import FORMATION_ROUTE, REQUEST_FIRST, TOPOLOGY_ROUTE
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.own_records.topology_store import ForeignTopology, TopologyStore
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import hosted_groups
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.membership.bootstrap import Bootstrap
+from ringhold.node.cluster.membership.contact_failures import ContactFailures
+from ringhold.node.cluster.membership.formation import FORMATION_ROUTE, REQUEST_FIRST, TOPOLOGY_ROUTE
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.state.own_records.topology_store import ForeignTopology, TopologyStore
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import hosted_groups
 from ringhold.ring.changes import admit
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import TOPOLOGY_BYTES_MAX, NodeRecord, NodeState

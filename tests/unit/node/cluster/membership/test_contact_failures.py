@@ -11,7 +11,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.gossip.core.member import Member, MemberState
 from ringhold.gossip.http import ClusterGuard
 from ringhold.gossip.ports import GossipRequestFailed, IncompatiblePeer
-from ringhold.node.membership.contact_failures import CALL_BACK_S_MAX
+from ringhold.node.cluster.membership.contact_failures import CALL_BACK_S_MAX
 
 
 def reasons(node: BootstrappingNode, event: str, address: str) -> list[str]:

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ringhold.gossip.core.wire import WireError, decode, encode
-from ringhold.node.membership.formation import (
+from ringhold.node.cluster.membership.formation import (
     CreateCluster,
     FormationState,
     JoinCluster,

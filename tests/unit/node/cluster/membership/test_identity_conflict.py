@@ -5,7 +5,7 @@ from dataclasses import replace
 from support.gossip import member
 
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.membership.identity_conflict import (
+from ringhold.node.cluster.membership.identity_conflict import (
     DiskCopied,
     GenerationTooLow,
     IdentityConflict,
@@ -13,9 +13,9 @@ from ringhold.node.membership.identity_conflict import (
     conflict_with_member,
     conflict_with_reported_position,
 )
-from ringhold.node.own_records.reported_positions import ReportedPosition
-from ringhold.node.peers.incarnations import ProcessIncarnation
-from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
+from ringhold.node.cluster.peers.incarnations import ProcessIncarnation
+from ringhold.node.state.own_records.reported_positions import ReportedPosition
+from ringhold.node.state.storage.synced_position import EnginePosition, new_engine_id
 
 OWN = member("a", generation=4, nonce=1)
 ELSEWHERE = member("a", generation=4, nonce=2, http_address="b.example:50052")

@@ -18,8 +18,8 @@ from support.network_peers import (
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello
-from ringhold.node.own_records.reported_positions import ReportedPosition
-from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
+from ringhold.node.state.own_records.reported_positions import ReportedPosition
+from ringhold.node.state.storage.synced_position import EnginePosition, new_engine_id
 
 
 async def wait_for(condition: Callable[[], object]) -> None:

@@ -9,7 +9,7 @@ from support.bootstrapping import SEEDS, BootstrapNetwork, BootstrappingNode
 from support.fake_gossip_transport import FakeGossipTransport
 from support.virtual_time import virtual_time
 
-from ringhold.node.membership.running_original import SEARCH_S_MAX, OriginalSearch
+from ringhold.node.cluster.membership.running_original import SEARCH_S_MAX, OriginalSearch
 
 ELSEWHERE = "copy:2"
 

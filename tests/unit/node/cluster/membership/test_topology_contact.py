@@ -10,8 +10,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.membership.topology_contact import LEASE_S, TopologyContact
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.membership.topology_contact import LEASE_S, TopologyContact
 from ringhold.ring.access import User
 from ringhold.ring.changes import change_access
 from ringhold.ring.placement import initial_topology

@@ -21,11 +21,11 @@ from support.network_peers import (
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello
 from ringhold.gossip.cluster_secrets import NotAuthenticated
-from ringhold.node.peers.authentication import CHALLENGE_BYTES, HELLO_BYTES_MAX, PROOF_BYTES
-from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.raft_websocket import OPENING_BYTES_MAX, RAFT_PATH
-from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
-from ringhold.node.runtime.clock import BootClock
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.cluster.peers.authentication import CHALLENGE_BYTES, HELLO_BYTES_MAX, PROOF_BYTES
+from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer
+from ringhold.node.cluster.peers.raft_websocket import OPENING_BYTES_MAX, RAFT_PATH
+from ringhold.node.cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 
 A_TO_B = Hello(cluster_id="c1", node_id="a", target_node_id="b", generation=1, nonce=7)
 

@@ -8,8 +8,8 @@ from support.manual_sessions import disturb, numbered_request, reply_to, running
 from support.virtual_time import eventually, run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Frame, Reply, Request
-from ringhold.node.peers.exchange import ExchangeConfig, RequestLost, RequestNotSent
-from ringhold.node.peers.sessions import FLUSH_S_MAX
+from ringhold.node.cluster.peers.exchange import ExchangeConfig, RequestLost, RequestNotSent
+from ringhold.node.cluster.peers.sessions import FLUSH_S_MAX
 
 
 @virtual_time

@@ -12,12 +12,12 @@ from support.polling import poll_until
 from support.refused_streams import RefusedWhenCancelled
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello, SnapshotChunk, SnapshotRequest
-from ringhold.node.peers import grpc_snapshots
-from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.streams import NoHello
-from ringhold.node.peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
-from ringhold.node.snapshots.live_transfer import KEPT_BYTES_MIN
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.cluster.peers import grpc_snapshots
+from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer
+from ringhold.node.cluster.peers.streams import NoHello
+from ringhold.node.cluster.peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
+from ringhold.node.cluster.snapshots.live_transfer import KEPT_BYTES_MIN
+from ringhold.node.state.storage.engine import EngineFailed
 
 HELLO = Hello(cluster_id="c1", node_id="a", generation=1, target_node_id="b")
 

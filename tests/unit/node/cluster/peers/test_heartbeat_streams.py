@@ -7,8 +7,8 @@ from support.network_peers import connect_all, exchange_heartbeats, has_heartbea
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.peers.incarnations import ProcessIncarnation
-from ringhold.node.peers.streams import HeartbeatSender, PeerStream
+from ringhold.node.cluster.peers.incarnations import ProcessIncarnation
+from ringhold.node.cluster.peers.streams import HeartbeatSender, PeerStream
 
 
 async def test_both_nodes_send_heartbeats() -> None:

@@ -5,7 +5,7 @@ from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, ReadReply, Reply, Request
-from ringhold.node.peers.exchange import ExchangeConfig
+from ringhold.node.cluster.peers.exchange import ExchangeConfig
 
 CONFIG = ExchangeConfig(serve_below_bytes=2 * MIB, unsent_reply_bytes_max=8 * MIB)
 

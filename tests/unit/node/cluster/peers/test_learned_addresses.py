@@ -12,8 +12,8 @@ from support.network_peers import KINDS, start, wait_for
 from support.node_certificates import certificates, tls_of
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
-from ringhold.node.peers.learned_addresses import CHECK_INTERVAL_S, LearnedAddresses
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.peers.learned_addresses import CHECK_INTERVAL_S, LearnedAddresses
 
 
 @asynccontextmanager

@@ -8,9 +8,9 @@ import pytest
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.peers.links import CHECK_INTERVAL_S, FORGET_S, HOLD_DOWN_S_MAX, Carrier, LinkChanged, Links
-from ringhold.node.raft.support import LinkState
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.peers.links import CHECK_INTERVAL_S, FORGET_S, HOLD_DOWN_S_MAX, Carrier, LinkChanged, Links
+from ringhold.node.state.raft.support import LinkState
 
 
 class End:

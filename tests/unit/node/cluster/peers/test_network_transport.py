@@ -30,20 +30,20 @@ from support.network_peers import (
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
-from ringhold.node.own_records.reported_positions import ReportedPositions
-from ringhold.node.peers import network_transport, raft_websocket
-from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
-from ringhold.node.peers.peer_methods import PeerMethod, call_peer, peer_service
-from ringhold.node.peers.raft_websocket import (
+from ringhold.node.cluster.peers import network_transport, raft_websocket
+from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
+from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer, peer_service
+from ringhold.node.cluster.peers.raft_websocket import (
     FRAME_BYTES_MAX,
     RAFT_PATH,
     RaftWebSocket,
     frame_bytes_max_for,
     raft_route,
 )
-from ringhold.node.peers.streams import AcceptedStream
-from ringhold.node.peers.transport import PeerAddress, SessionEnded
-from ringhold.node.raft.validation import InvalidMessage
+from ringhold.node.cluster.peers.streams import AcceptedStream
+from ringhold.node.cluster.peers.transport import PeerAddress, SessionEnded
+from ringhold.node.state.own_records.reported_positions import ReportedPositions
+from ringhold.node.state.raft.validation import InvalidMessage
 
 
 def of_generation(generation: int, nonce: int = 0) -> Hello:

@@ -7,7 +7,7 @@ from support.manual_sessions import Peers, RequestSession, running_peers
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, Frame, PackedReads, PackedRows, Reply
-from ringhold.node.peers.exchange import SMALL_REPLY_BYTES_MAX, ExchangeConfig, RequestLost, RequestNotSent
+from ringhold.node.cluster.peers.exchange import SMALL_REPLY_BYTES_MAX, ExchangeConfig, RequestLost, RequestNotSent
 
 LARGE_ROW = bytes(SMALL_REPLY_BYTES_MAX)
 

@@ -7,7 +7,7 @@ from support.manual_sessions import RaftSession, disturb_raft, message, running_
 from support.virtual_time import eventually, run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftFrame
-from ringhold.node.peers.raft_exchange import RaftExchangeConfig
+from ringhold.node.cluster.peers.raft_exchange import RaftExchangeConfig
 
 
 @virtual_time

@@ -7,8 +7,8 @@ import pytest
 from aiohttp.test_utils import RawTestServer
 from support.virtual_time import eventually
 
-from ringhold.node.peers import raft_websocket
-from ringhold.node.peers.raft_websocket import connect, make_client_session, raft_route
+from ringhold.node.cluster.peers import raft_websocket
+from ringhold.node.cluster.peers.raft_websocket import connect, make_client_session, raft_route
 
 
 @pytest.mark.parametrize("was_write_cancelled", [False, True])

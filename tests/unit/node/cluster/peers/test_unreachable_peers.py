@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 from support.network_peers import UNUSED_ADDRESS, Peer, connect_all, peers, wait_for
 
-from ringhold.node.peers.dial_log import WARN_AFTER_S, DialLog
+from ringhold.node.cluster.peers.dial_log import WARN_AFTER_S, DialLog
 
 
 class Warnings(list[tuple[str, dict[str, object]]]):

@@ -12,8 +12,8 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.cluster.replication.disk_admission import ROOM_SHARE
 from ringhold.node.node import RunningNode
-from ringhold.node.replication.disk_admission import ROOM_SHARE
 
 pytestmark = pytest.mark.long
 

@@ -6,10 +6,10 @@ import pytest
 from support.raft_replica import harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.support import Support
-from ringhold.node.replication.disk_health import AFTER_COPY_S, RECOVERY_S_MIN, DiskHealth
-from ringhold.node.replication.events import DiskState
+from ringhold.node.cluster.replication.disk_health import AFTER_COPY_S, RECOVERY_S_MIN, DiskHealth
+from ringhold.node.cluster.replication.events import DiskState
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.support import Support
 
 TICK_S = 0.25
 FAST, SLOW = {"usual_sync_us": 1_000}, {"usual_sync_us": 300_000}

@@ -4,9 +4,9 @@ import pytest
 from support.raft_disk import GROUP
 from support.raft_group import RaftGroup
 
-from ringhold.node.raft.clock_readings import LOG_TIME_MS_MAX, encode_readings
-from ringhold.node.replication.downtime import LAG_KEY, WALL_CLOCK_KEY, Downtime
-from ringhold.node.storage.checksums import Damaged, add_checksum
+from ringhold.node.cluster.replication.downtime import LAG_KEY, WALL_CLOCK_KEY, Downtime
+from ringhold.node.state.raft.clock_readings import LOG_TIME_MS_MAX, encode_readings
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
 
 NOW_MS = 1_800_000_000_000
 HOUR_MS = 3_600_000

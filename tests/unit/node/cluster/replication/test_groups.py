@@ -12,14 +12,14 @@ from support.single_node_groups import leading_groups, open_groups, propose, row
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.errors import DataLoss, Overloaded, Unavailable
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
-from ringhold.node.replication.proposals import ANCHOR_AHEAD_MS_MAX
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.cluster.replication.proposals import ANCHOR_AHEAD_MS_MAX
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.state.statemachine.encoding import Verdict, decode_outcome, decode_row
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import EngineFailed, WriteBatch
 
 
 @virtual_time

@@ -10,9 +10,9 @@ from support.rows import delete_of, set_of
 from support.single_node_groups import entries_of, leading_groups, open_groups, propose, rows_of, unapplied_entries
 from support.virtual_time import run_ready_tasks
 
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig, Replication
-from ringhold.node.statemachine.contract import load_state
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig, Replication
+from ringhold.node.state.statemachine.contract import load_state
 
 pytestmark = pytest.mark.long
 

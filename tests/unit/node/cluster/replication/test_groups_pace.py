@@ -9,8 +9,8 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time
 
-from ringhold.node.replication import write_loop
-from ringhold.node.replication.write_loop import INTERVAL_S_PER_COMMAND
+from ringhold.node.cluster.replication import write_loop
+from ringhold.node.cluster.replication.write_loop import INTERVAL_S_PER_COMMAND
 
 
 @virtual_time

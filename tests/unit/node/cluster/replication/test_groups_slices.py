@@ -11,14 +11,14 @@ from support.stored_keys import kind_of
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.replication import write_loop
-from ringhold.node.replication.applier import Applier, ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.runtime.slices import Slice
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.base.runtime.slices import Slice
+from ringhold.node.cluster.replication import write_loop
+from ringhold.node.cluster.replication.applier import Applier, ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import WriteBatch
 
 
 @pytest.fixture

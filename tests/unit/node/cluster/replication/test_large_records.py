@@ -9,12 +9,12 @@ from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import end_tasks, eventually, virtual_time
 
 from ringhold.api.limits import KIB
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.statemachine import staged
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import decode_outcome
-from ringhold.node.statemachine.operations import (
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.statemachine import staged
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import decode_outcome
+from ringhold.node.state.statemachine.operations import (
     KEEP_HISTORY,
     Condition,
     ConditionKind,

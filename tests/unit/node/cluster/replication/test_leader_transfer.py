@@ -9,8 +9,8 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.raft.messages import PRE_VOTE, TIMEOUT_NOW
-from ringhold.node.replication.pending import NotLeader
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.state.raft.messages import PRE_VOTE, TIMEOUT_NOW
 
 MANY = range(1, 13)
 

@@ -3,8 +3,8 @@
 import pytest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.raft.support import Support
-from ringhold.node.replication.link_health import PROBATION_S, LinkHealth
+from ringhold.node.cluster.replication.link_health import PROBATION_S, LinkHealth
+from ringhold.node.state.raft.support import Support
 
 
 def handovers(*, waited_s=lambda now: 0.8, peer=lambda now: {}, late_s=0.0, refuses=True, gained_at=0.0):

@@ -12,15 +12,15 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.raft.log import BYTES_IN_MEMORY_MAX
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-from ringhold.node.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.raft.log import BYTES_IN_MEMORY_MAX
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.rocksdb.options import RocksdbConfig
 
 pytestmark = pytest.mark.long
 

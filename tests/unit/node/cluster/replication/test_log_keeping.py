@@ -7,11 +7,11 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import Engine
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import Engine
 
 pytestmark = pytest.mark.long
 

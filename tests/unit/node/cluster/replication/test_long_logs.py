@@ -10,15 +10,15 @@ from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.memory_budget import BUDGET_BYTES_MIN, MemoryBudget
-from ringhold.node.raft import standing
-from ringhold.node.raft.log import ENTRIES_IN_MEMORY_MAX, Log
-from ringhold.node.raft.progress import STORED_ENTRIES_IN_FLIGHT_MAX
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.base.memory_budget import BUDGET_BYTES_MIN, MemoryBudget
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.datadir.disk_space import DiskSpace
+from ringhold.node.state.raft import standing
+from ringhold.node.state.raft.log import ENTRIES_IN_MEMORY_MAX, Log
+from ringhold.node.state.raft.progress import STORED_ENTRIES_IN_FLIGHT_MAX
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import WriteBatch
 
 pytestmark = pytest.mark.long
 

@@ -4,9 +4,9 @@ import pytest
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.replication.groups import Groups
-from ringhold.node.replication.membership_change import MembershipChangeRefused
+from ringhold.node.cluster.replication.groups import Groups
+from ringhold.node.cluster.replication.membership_change import MembershipChangeRefused
+from ringhold.node.state.raft.configuration import Configuration
 
 
 def leading(nodes: GroupsCluster) -> Groups:

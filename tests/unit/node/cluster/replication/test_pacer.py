@@ -6,17 +6,17 @@ from support.rows import set_of
 from support.single_node_groups import propose
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.node.indexes.build_schedule import BuildSchedule
-from ringhold.node.replication.command_latency import SAMPLES_MIN, WORK_EFFECT_S, CommandLatency
-from ringhold.node.replication.pacer import FACTOR_MIN, GOOD_P99_S, GROWTH, Job, Pacer
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.snapshots.throttle import (
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.command_latency import SAMPLES_MIN, WORK_EFFECT_S, CommandLatency
+from ringhold.node.cluster.replication.pacer import FACTOR_MIN, GOOD_P99_S, GROWTH, Job, Pacer
+from ringhold.node.cluster.snapshots.throttle import (
     BURST_S,
     BYTES_PER_S_MIN,
     CHUNK_WORK_S_MAX,
     LOOP_SHARE_MAX,
     SnapshotThrottle,
 )
+from ringhold.node.control.indexes.build_schedule import BuildSchedule
 
 BASELINE_MS = 10.0
 PER_S = 200

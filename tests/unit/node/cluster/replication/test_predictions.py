@@ -5,14 +5,14 @@ from functools import partial
 from support.memory_engine import MemoryEngine
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.slicing import finished
-from ringhold.node.replication.pending import LeadershipLost
-from ringhold.node.replication.predictions import Predictions
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.statemachine.encoding import decode_row
-from ringhold.node.statemachine.locks import Locks
-from ringhold.node.statemachine.operations import encode_set, parse_operations
-from ringhold.node.statemachine.rehearsal import Rehearsal
+from ringhold.core.language.slicing import finished
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.pending import LeadershipLost
+from ringhold.node.cluster.replication.predictions import Predictions
+from ringhold.node.state.statemachine.encoding import decode_row
+from ringhold.node.state.statemachine.locks import Locks
+from ringhold.node.state.statemachine.operations import encode_set, parse_operations
+from ringhold.node.state.statemachine.rehearsal import Rehearsal
 
 GROUP = 1
 KEYS = [b"a", b"b", b"c", b"d"]

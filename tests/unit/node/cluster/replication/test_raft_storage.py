@@ -7,10 +7,8 @@ from support.memory_engine import MemoryEngine
 from support.raft_replica import FIVE, THREE, entry
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogSummary, ReplicaRecord
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.log import EntryUnavailable, Log
-from ringhold.node.replication.log_summary import put_summary
-from ringhold.node.replication.raft_storage import (
+from ringhold.node.cluster.replication.log_summary import put_summary
+from ringhold.node.cluster.replication.raft_storage import (
     RaftStateLost,
     delete_compacted,
     load_entries,
@@ -19,10 +17,12 @@ from ringhold.node.replication.raft_storage import (
     load_replica,
     scan_entries,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import DAMAGED, HEALTHY
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.raft.log import EntryUnavailable, Log
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import DAMAGED, HEALTHY
 
 GROUP = 7
 
@@ -220,7 +220,7 @@ def test_the_entries_are_read_if_the_summary_is_damaged() -> None:
 
 def test_a_start_without_a_recent_summary_gives_up_the_oldest_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     old, recent = summarized(index=500), summarized()
-    monkeypatch.setattr("ringhold.node.replication.raft_storage.APPLIED_ENTRIES_READ_MAX", 100)
+    monkeypatch.setattr("ringhold.node.cluster.replication.raft_storage.APPLIED_ENTRIES_READ_MAX", 100)
     first = LONG_STATE.applied_index - 100
     for engine in (engine_with(LONG), old):
         log = load_log(engine, GROUP, LONG_STATE)
@@ -232,7 +232,7 @@ def test_a_start_without_a_recent_summary_gives_up_the_oldest_entries(monkeypatc
 def test_a_lost_state_does_not_bring_a_long_log_into_memory(monkeypatch, limit) -> None:
     engine = summarized()
     assert load_log(engine, GROUP, GroupState()).last_index == 3_000
-    monkeypatch.setattr(f"ringhold.node.replication.raft_storage.{limit}", 100)
+    monkeypatch.setattr(f"ringhold.node.cluster.replication.raft_storage.{limit}", 100)
     with pytest.raises(RaftStateLost, match="too long"):
         load_log(engine, GROUP, GroupState())
     assert load_log(engine, GROUP, LONG_STATE).last_index == 3_000

@@ -8,11 +8,11 @@ from support.rows import set_of
 from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
-from ringhold.node.raft.messages import CONFIRM_LEADER
-from ringhold.node.raft.states import ReplicaConfig
-from ringhold.node.replication.pending import NotLeader, ReadAnswer
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.statemachine.encoding import decode_row
+from ringhold.node.cluster.replication.pending import NotLeader, ReadAnswer
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.raft.messages import CONFIRM_LEADER
+from ringhold.node.state.raft.states import ReplicaConfig
+from ringhold.node.state.statemachine.encoding import decode_row
 
 NO_LEASES = GroupsConfig(replica=ReplicaConfig(uses_leases=False))
 

@@ -11,15 +11,20 @@ import pytest
 from support.memory_engine import MemoryEngine
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.replication.replica_sizes import REPORTED_BYTES_S, SAMPLED_RANGES_MAX, ReplicaSizes, SizeSample
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.statemachine.encoding import ROW, ROW_HEAD_BYTES, encode_content
-from ringhold.node.statemachine.records import record_bytes
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.keyspace import Kind, index_key, kind_range, row_key
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.sampling import sample_rows
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.cluster.replication.replica_sizes import (
+    REPORTED_BYTES_S,
+    SAMPLED_RANGES_MAX,
+    ReplicaSizes,
+    SizeSample,
+)
+from ringhold.node.state.statemachine.encoding import ROW, ROW_HEAD_BYTES, encode_content
+from ringhold.node.state.statemachine.records import record_bytes
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, index_key, kind_range, row_key
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.sampling import sample_rows
 
 Collection = tuple[int, int, int, int, int]
 """Records, the bytes of a key and of a value, entries for each record, and the bytes of their values."""

@@ -2,7 +2,7 @@
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.replication.sync_wait import CREDIT_MAX, MISS_COST, PAUSE_S, SyncWait
+from ringhold.node.cluster.replication.sync_wait import CREDIT_MAX, MISS_COST, PAUSE_S, SyncWait
 
 WAIT_S = 0.002
 

@@ -13,14 +13,14 @@ from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.raft.messages import APPEND, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER, VOTE
-from ringhold.node.raft.validation import InvalidMessage
-from ringhold.node.replication.replication import NodeProcess, Replication
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import replica_key, row_key
-from ringhold.node.storage.replica_records import INSTALLING, load_replica_record, put_new_replica
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.replication.replication import NodeProcess, Replication
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.state.raft.messages import APPEND, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER, VOTE
+from ringhold.node.state.raft.validation import InvalidMessage
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import replica_key, row_key
+from ringhold.node.state.storage.replica_records import INSTALLING, load_replica_record, put_new_replica
 
 GROUP = 3
 GENERATION = 7

@@ -9,11 +9,11 @@ from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of
 from support.virtual_time import eventually, virtual_time
 
-from ringhold.node.replication.pending import Applied, LeadershipLost
-from ringhold.node.replication.replication import Replication
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
+from ringhold.node.cluster.replication.pending import Applied, LeadershipLost
+from ringhold.node.cluster.replication.replication import Replication
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.storage.replica_records import HEALTHY, load_replica_record
 
 OF_A_NEWER_VERSION = b"\x63 and what follows"
 

@@ -10,10 +10,10 @@ from support.rows import set_of
 from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE, VOTE, VOTE_RESPONSE
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import EngineFailed
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE, VOTE, VOTE_RESPONSE
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import EngineFailed
 
 MANY = range(1, 21)
 

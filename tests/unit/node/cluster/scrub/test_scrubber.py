@@ -22,26 +22,26 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 from ringhold.api.errors import Conflict, InvalidRequest, Unavailable
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ScrubProgress, ScrubRequest
-from ringhold.node.admin.scrub_reports import ScrubReports
-from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
-from ringhold.node.peers.exchange import RequestNotSent
-from ringhold.node.replication.log_summary import load_summary
-from ringhold.node.replication.replication import Replication
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.scrub import group_checks, node_checks
-from ringhold.node.scrub.comparison import ReplicaComparison
-from ringhold.node.scrub.node_checks import is_damaged
-from ringhold.node.scrub.progress import Damage, ScrubPass
-from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Scrubber
-from ringhold.node.scrub.steps import DamagedPart
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.operations import encode_set
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import Engine, WriteBatch
-from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.peers.exchange import RequestNotSent
+from ringhold.node.cluster.replication.log_summary import load_summary
+from ringhold.node.cluster.replication.replication import Replication
+from ringhold.node.cluster.scrub import group_checks, node_checks
+from ringhold.node.cluster.scrub.comparison import ReplicaComparison
+from ringhold.node.cluster.scrub.node_checks import is_damaged
+from ringhold.node.cluster.scrub.progress import Damage, ScrubPass
+from ringhold.node.cluster.scrub.scrubber import FIRST_PASS_DELAY_S, Scrubber
+from ringhold.node.cluster.scrub.steps import DamagedPart
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.control.admin.scrub_reports import ScrubReports
+from ringhold.node.state.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.operations import encode_set
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.cache import CachedEngine
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import Engine, WriteBatch
+from ringhold.node.state.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.placement import initial_topology
 
 GROUP = 3
@@ -393,14 +393,14 @@ async def test_the_read_rate_is_limited() -> None:
 @virtual_time
 async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A requested one keeps to its rate."""
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
+    monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
     monkeypatch.setattr(node_checks, "CHECKED_ROW_WORK", 16_384)
     monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 2)
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 50)
         day_s = (await scrubbed(engine, replication, bytes_per_s=100_000)).seconds / 21
-        monkeypatch.setattr("ringhold.node.scrub.scrubber.DAY_S", day_s)
+        monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.DAY_S", day_s)
         assert (await scrubbed(engine, replication, bytes_per_s=100_000)).seconds > 20 * day_s
         scrubs = scrubber(engine, replication, bytes_per_s=100_000)
         running = asyncio.ensure_future(scrubs.run())
@@ -421,7 +421,7 @@ def slow_reads(monkeypatch, seconds):
             loop.spend(seconds)
             yield step
 
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.check_group", check_slowly)
+    monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.check_group", check_slowly)
     return reads_s
 
 
@@ -440,7 +440,7 @@ async def test_a_requested_scrub_yields_only_while_clients_write(idle_s, share, 
 @virtual_time
 async def test_a_background_scrub_with_slow_reads_leaves_the_loop_to_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its rate of bytes alone would let it read without a pause."""
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
+    monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
     loop, engine, reads_s = asyncio.get_running_loop(), MemoryEngine(), slow_reads(monkeypatch, 0.05)
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 50)
@@ -459,7 +459,7 @@ async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> 
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 10)
-        monkeypatch.setattr("ringhold.node.scrub.scrubber.PASS_INTERVAL_S", 30.0)
+        monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.PASS_INTERVAL_S", 30.0)
         scrubs = scrubber(engine, replication, bytes_per_s=1_000_000)
         running = asyncio.ensure_future(scrubs.run())
         await pass_time(FIRST_PASS_DELAY_S - 1)

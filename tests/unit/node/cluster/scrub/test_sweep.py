@@ -11,21 +11,21 @@ from support.rows import command_of
 from support.scrubbing import damage_in, steps_of
 from support.single_node_groups import leading_groups, open_groups
 from support.virtual_time import end_tasks, eventually, pass_time, virtual_time
-from unit.scrub.test_scrubber import GROUP, keys_of, row, scrubber
+from unit.node.cluster.scrub.test_scrubber import GROUP, keys_of, row, scrubber
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand, IndexStep
-from ringhold.node.scrub import group_checks, steps
-from ringhold.node.scrub import sweep as sweeps
-from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.progress import SCRUB_KEY, ScrubPass, ScrubPosition, ScrubRecord, Stage
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.statemachine.catalog import encode_index_command
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES
-from ringhold.node.statemachine.operations import encode_delete, encode_set, parse_command
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
-from ringhold.node.storage.keyspace import SWEEP_KEY, Bounds, Kind
+from ringhold.node.cluster.scrub import group_checks, steps
+from ringhold.node.cluster.scrub import sweep as sweeps
+from ringhold.node.cluster.scrub.group_checks import check_group
+from ringhold.node.cluster.scrub.progress import SCRUB_KEY, ScrubPass, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.state.statemachine.catalog import encode_index_command
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import ROW_HEAD_BYTES
+from ringhold.node.state.statemachine.operations import encode_delete, encode_set, parse_command
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.storage.keyspace import SWEEP_KEY, Bounds, Kind
 
 LONG_TTL_MS = 10**9
 
@@ -173,7 +173,7 @@ async def test_an_interruption_within_a_portion_skips_no_record_and_sums_none_tw
 
 @pytest.fixture
 def small_portions_at_once(monkeypatch):
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
+    monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
     monkeypatch.setattr(group_checks, "PORTION_ROWS_MAX", 3)
 
 
@@ -242,7 +242,7 @@ async def test_a_position_without_usable_sums_continues_at_the_start_of_its_part
 @virtual_time
 async def test_a_rebuilt_replica_is_not_blamed_for_its_old_rows_after_a_crash(monkeypatch):
     """The snapshot of an idle partition has the same state as before, and the scrub pauses during its transfer."""
-    monkeypatch.setattr("ringhold.node.scrub.scrubber.SAVE_INTERVAL_S", 0)
+    monkeypatch.setattr("ringhold.node.cluster.scrub.scrubber.SAVE_INTERVAL_S", 0)
 
     def is_recounting(sweep):
         return sweep.is_search and sweep.count

@@ -14,11 +14,11 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.catalog import FAILED, encode_index_command, load_catalog
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, group_of, state_key
+from ringhold.node.state.statemachine.catalog import FAILED, encode_index_command, load_catalog
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, group_of, state_key
 from ringhold.ring.topology import group_of_partition
 
 

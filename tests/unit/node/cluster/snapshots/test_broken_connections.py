@@ -11,12 +11,12 @@ from support.relay import relay_to
 
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.peers.transport import PeerAddress, SessionEnded
-from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.cluster.peers.transport import PeerAddress, SessionEnded
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 
 pytestmark = pytest.mark.long
 

@@ -10,8 +10,8 @@ from support.raft_replica import initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.snapshots import chunks
-from ringhold.node.snapshots.chunks import (
+from ringhold.node.cluster.snapshots import chunks
+from ringhold.node.cluster.snapshots.chunks import (
     InvalidChunk,
     SnapshotRows,
     batch_of,
@@ -19,9 +19,9 @@ from ringhold.node.snapshots.chunks import (
     group_state_of,
     validate_chunk,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import Damaged, add_checksum
-from ringhold.node.storage.engine import Row, WriteBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.node.state.storage.engine import Row, WriteBatch
 
 MEMBERS = initial_configuration(["a"]).encode()
 STATE = add_checksum(GroupState(applied_index=9, configuration=MEMBERS).SerializeToString())

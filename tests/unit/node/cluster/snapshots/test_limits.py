@@ -10,15 +10,15 @@ from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.snapshots import chunks, source
-from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.snapshots.throttle import SnapshotThrottle
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.cluster.peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.cluster.snapshots import chunks, source
+from ringhold.node.cluster.snapshots.source import SnapshotSource
+from ringhold.node.cluster.snapshots.throttle import SnapshotThrottle
+from ringhold.node.state.datadir.disk_space import DiskSpace
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
 
 FULL_DISK, EMPTY_DISK = DiskSpace(0, 10**9), DiskSpace(10**9, 10**9)
 CONFIG = GroupsConfig(

@@ -15,17 +15,17 @@ from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.peers.transport import SessionEnded, SnapshotRefused
-from ringhold.node.replication.pending import NotLeader
-from ringhold.node.snapshots import brake, changed_keys, chunks
-from ringhold.node.snapshots.chunks import snapshot_ranges
-from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.cluster.peers.transport import SessionEnded, SnapshotRefused
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.cluster.snapshots import brake, changed_keys, chunks
+from ringhold.node.cluster.snapshots.chunks import snapshot_ranges
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.state.datadir.disk_space import DiskSpace
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind
 
 pytestmark = pytest.mark.long
 

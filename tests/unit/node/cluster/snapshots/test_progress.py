@@ -11,9 +11,9 @@ from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.peers.transport import SessionEnded
-from ringhold.node.snapshots import chunks, installer, progress
+from ringhold.node.cluster.peers.transport import SessionEnded
+from ringhold.node.cluster.snapshots import chunks, installer, progress
+from ringhold.node.state.datadir.disk_space import DiskSpace
 
 pytestmark = pytest.mark.long
 

@@ -16,18 +16,18 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
-from ringhold.node.peers.transport import SessionEnded
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.pending import NotLeader
-from ringhold.node.replication.replication import GroupsConfig, Replication
-from ringhold.node.snapshots import chunks, source
-from ringhold.node.snapshots.chunks import SNAPSHOT_KINDS
-from ringhold.node.statemachine.topology import TopologyStateMachine, encode_change
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import Engine, EngineFailed, Row, WriteBatch
-from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
+from ringhold.node.cluster.peers.transport import SessionEnded
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.cluster.replication.replication import GroupsConfig, Replication
+from ringhold.node.cluster.snapshots import chunks, source
+from ringhold.node.cluster.snapshots.chunks import SNAPSHOT_KINDS
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.state.statemachine.topology import TopologyStateMachine, encode_change
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import Engine, EngineFailed, Row, WriteBatch
+from ringhold.node.state.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.topology import SYSTEM_GROUP
 

@@ -12,10 +12,10 @@ from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import KIB, MIB
-from ringhold.node.datadir.disk_space import DiskSpace, Reserve
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.replication.replication import GroupsConfig
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.cluster.replication.replication import GroupsConfig
+from ringhold.node.state.datadir.disk_space import DiskSpace, Reserve
+from ringhold.node.state.raft.states import LogBounds, ReplicaConfig
 
 CONFIG = GroupsConfig(
     applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds.fixed(entries_max=20))

@@ -15,18 +15,18 @@ from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.snapshots import changed_keys, chunks, installer, table_walk
-from ringhold.node.snapshots import source as snapshot_source
-from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
-from ringhold.node.snapshots.installation import Installation
-from ringhold.node.snapshots.live_transfer import LiveTransfer
-from ringhold.node.snapshots.table_receiver import TableReceiver
-from ringhold.node.snapshots.table_walk import TableWalk
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import CompactionSpace, WriteBatch
-from ringhold.node.storage.keyspace import Kind, prefix, row_key, state_key
-from ringhold.node.storage.tables import TableFailed, TablePart
+from ringhold.node.cluster.snapshots import changed_keys, chunks, installer, table_walk
+from ringhold.node.cluster.snapshots import source as snapshot_source
+from ringhold.node.cluster.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
+from ringhold.node.cluster.snapshots.installation import Installation
+from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.cluster.snapshots.table_receiver import TableReceiver
+from ringhold.node.cluster.snapshots.table_walk import TableWalk
+from ringhold.node.state.datadir.disk_space import DiskSpace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import CompactionSpace, WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, prefix, row_key, state_key
+from ringhold.node.state.storage.tables import TableFailed, TablePart
 
 KEYS = [prefix(kind, 1) + bytes([number]) for kind in (Kind.ROW, Kind.CLAIM) for number in range(25)]
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.admin.clock_skew import ClockSkew
+from ringhold.node.control.admin.clock_skew import ClockSkew
 
 NOW_S = 1_800_000_000
 HOUR_S = 3_600

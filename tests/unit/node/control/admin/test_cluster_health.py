@@ -17,11 +17,11 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import REPLICA_STATUS_HEALTHY, ReplicaRecord
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.admin.cluster_health import ClusterReport, judge_health
-from ringhold.node.admin.health_advice import advice_by_reason
-from ringhold.node.admin.status import find_unhealthy_replicas
-from ringhold.node.own_records.rebuilt_engine import RebuiltEngine
-from ringhold.node.storage.replica_records import DAMAGED, GONE, INSTALLING
+from ringhold.node.control.admin.cluster_health import ClusterReport, judge_health
+from ringhold.node.control.admin.health_advice import advice_by_reason
+from ringhold.node.control.admin.status import find_unhealthy_replicas
+from ringhold.node.state.own_records.rebuilt_engine import RebuiltEngine
+from ringhold.node.state.storage.replica_records import DAMAGED, GONE, INSTALLING
 from ringhold.ring.changes import admit, decommission, set_cordoned, with_replication_factor
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import NodeState, Topology

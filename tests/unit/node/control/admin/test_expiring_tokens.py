@@ -4,7 +4,7 @@ from hashlib import sha256
 
 import pytest
 
-from ringhold.node.admin.expiring_tokens import DAY_MS, expiring_users, expiring_users_by_day
+from ringhold.node.control.admin.expiring_tokens import DAY_MS, expiring_users, expiring_users_by_day
 from ringhold.ring.access import EXPIRY_MS_MAX, AccessRules, Token, User
 
 NOW_MS = 365 * DAY_MS + DAY_MS // 2

@@ -14,12 +14,12 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.admin.explanation import KeyExplainer
-from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollector
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.rebalance.placements import PlacementService
-from ringhold.node.rebalance.rebalancer import PlacementCollector
-from ringhold.node.snapshots.installation import InstallCounts
+from ringhold.node.cluster.snapshots.installation import InstallCounts
+from ringhold.node.control.admin.explanation import KeyExplainer
+from ringhold.node.control.admin.status import ClusterStatusCollector, DescriptionCollector
+from ringhold.node.control.rebalance.placements import PlacementService
+from ringhold.node.control.rebalance.rebalancer import PlacementCollector
+from ringhold.node.state.own_records.topology_store import TopologyStore
 from ringhold.ring.changes import decommission
 from ringhold.ring.hashing import key_hash, partition_of
 from ringhold.ring.topology import Topology, group_of_partition

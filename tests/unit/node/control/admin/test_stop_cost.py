@@ -12,8 +12,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
     UnreachablePeer,
 )
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.admin.stop_cost import Peer, StopCost, stop_cost
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.control.admin.stop_cost import Peer, StopCost, stop_cost
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.ring.topology import NodeRecord, NodeState, Topology
 
 GROUP = 1

@@ -8,17 +8,17 @@ from support.simulated_cluster import cluster, put, value_of
 from support.stopped_nodes import known_topology
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.cli.views.cluster import notes
-from ringhold.api.cli.views.waiting_transactions import cluster_transactions
 from ringhold.api.client import ClusterStatus
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
-from ringhold.node.admin.cluster_health import ClusterReport
-from ringhold.node.admin.status import encode_node_status
-from ringhold.node.statemachine.operations import Command
-from ringhold.node.statemachine.steps import part_id
+from ringhold.api.views.cluster import notes
+from ringhold.api.views.waiting_transactions import cluster_transactions
+from ringhold.node.control.admin.cluster_health import ClusterReport
+from ringhold.node.control.admin.status import encode_node_status
+from ringhold.node.state.statemachine.operations import Command
+from ringhold.node.state.statemachine.steps import part_id
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -23,26 +23,31 @@ from support.stopped_nodes import (
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.gossip.core.wire import encode
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.own_records.known_members import load_known_members, member_key
-from ringhold.node.own_records.reported_positions import (
+from ringhold.node.control.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
+from ringhold.node.control.quorum_recovery.inspection import (
+    StoppedNode,
+    UnusableDirectory,
+    inspect_node,
+    open_stopped_node,
+)
+from ringhold.node.control.quorum_recovery.planning import plan_recovery
+from ringhold.node.control.quorum_recovery.plans import GroupVerdict, RecoveryPlan
+from ringhold.node.control.quorum_recovery.reports import ReplicaHealth
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.own_records.known_members import load_known_members, member_key
+from ringhold.node.state.own_records.reported_positions import (
     ReportedPosition,
     load_reported_positions,
     reported_position_key,
 )
-from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
-from ringhold.node.quorum_recovery.application import apply_plan, delete_plan, find_unfinished_plan, store_plan
-from ringhold.node.quorum_recovery.inspection import StoppedNode, UnusableDirectory, inspect_node, open_stopped_node
-from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.quorum_recovery.plans import GroupVerdict, RecoveryPlan
-from ringhold.node.quorum_recovery.reports import ReplicaHealth
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.topology import load_topology
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum, verify_checksum
-from ringhold.node.storage.engine import Engine
-from ringhold.node.storage.synced_position import POSITION_FILE, EnginePosition
+from ringhold.node.state.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.topology import load_topology
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum, verify_checksum
+from ringhold.node.state.storage.engine import Engine
+from ringhold.node.state.storage.synced_position import POSITION_FILE, EnginePosition
 from ringhold.ring.topology import SYSTEM_GROUP
 
 pytestmark = pytest.mark.long

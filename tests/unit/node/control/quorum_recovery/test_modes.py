@@ -8,21 +8,21 @@ from support.rows import command_of, set_of
 from support.stopped_nodes import NEW, OLD, known_topology
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LogEntry
-from ringhold.node.quorum_recovery.application import stage_plan
-from ringhold.node.quorum_recovery.inspection import groups_with_replicas, inspect_replica
-from ringhold.node.quorum_recovery.modes import set_mode
-from ringhold.node.quorum_recovery.planning import RecoveryRefused, plan_recovery
-from ringhold.node.quorum_recovery.reports import NodeReport
-from ringhold.node.quorum_recovery.verdicts import summarize
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import Verdict, decode_outcome
-from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.control.quorum_recovery.application import stage_plan
+from ringhold.node.control.quorum_recovery.inspection import groups_with_replicas, inspect_replica
+from ringhold.node.control.quorum_recovery.modes import set_mode
+from ringhold.node.control.quorum_recovery.planning import RecoveryRefused, plan_recovery
+from ringhold.node.control.quorum_recovery.reports import NodeReport
+from ringhold.node.control.quorum_recovery.verdicts import summarize
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import Verdict, decode_outcome
+from ringhold.node.state.statemachine.initial_replicas import stage_initial_replicas
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 
 NORMAL, FROZEN, STANDBY = GroupMode.KIND_NORMAL, GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY
 

@@ -10,17 +10,17 @@ from support.transacting import abandon, declare, lose, settled, states, transac
 from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.quorum_recovery.application import stage_plan
-from ringhold.node.quorum_recovery.documents import decode_document, encode_document
-from ringhold.node.quorum_recovery.inspection import groups_with_replicas, inspect_replica
-from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.quorum_recovery.plans import RecoveryPlan
-from ringhold.node.quorum_recovery.reports import NodeReport, ReplicaHealth
-from ringhold.node.quorum_recovery.verdicts import explain_transactions, summarize
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import Kind, group_of, state_key
+from ringhold.node.control.quorum_recovery.application import stage_plan
+from ringhold.node.control.quorum_recovery.documents import decode_document, encode_document
+from ringhold.node.control.quorum_recovery.inspection import groups_with_replicas, inspect_replica
+from ringhold.node.control.quorum_recovery.planning import plan_recovery
+from ringhold.node.control.quorum_recovery.plans import RecoveryPlan
+from ringhold.node.control.quorum_recovery.reports import NodeReport, ReplicaHealth
+from ringhold.node.control.quorum_recovery.verdicts import explain_transactions, summarize
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, group_of, state_key
 from ringhold.ring.placement import initial_topology
 
 pytestmark = pytest.mark.long

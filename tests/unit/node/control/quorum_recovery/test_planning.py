@@ -7,17 +7,22 @@ from itertools import combinations, product
 import pytest
 from support.survivors import NEW, OTHER_PARTITION, PARTITION, copy, members, report, topology, without
 
-from ringhold.node.quorum_recovery.documents import MalformedDocument, decode_document, encode_document, fingerprint
-from ringhold.node.quorum_recovery.planning import EPOCH_INCREASE, RecoveryRefused, plan_recovery, safe_voters
-from ringhold.node.quorum_recovery.plans import (
+from ringhold.node.control.quorum_recovery.documents import (
+    MalformedDocument,
+    decode_document,
+    encode_document,
+    fingerprint,
+)
+from ringhold.node.control.quorum_recovery.planning import EPOCH_INCREASE, RecoveryRefused, plan_recovery, safe_voters
+from ringhold.node.control.quorum_recovery.plans import (
     GroupPlan,
     GroupVerdict,
     RecoveryPlan,
     ReplicaTask,
 )
-from ringhold.node.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
-from ringhold.node.quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.control.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
+from ringhold.node.control.quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.ring.changes import vacate
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 

@@ -13,16 +13,16 @@ from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.node.quorum_recovery.application import stage_plan
-from ringhold.node.quorum_recovery.inspection import inspect_replica
-from ringhold.node.quorum_recovery.planning import plan_recovery
-from ringhold.node.quorum_recovery.plans import GroupPlan, GroupVerdict, RecoveryPlan
-from ringhold.node.quorum_recovery.reports import ModeReport, NodeReport
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.control.quorum_recovery.application import stage_plan
+from ringhold.node.control.quorum_recovery.inspection import inspect_replica
+from ringhold.node.control.quorum_recovery.planning import plan_recovery
+from ringhold.node.control.quorum_recovery.plans import GroupPlan, GroupVerdict, RecoveryPlan
+from ringhold.node.control.quorum_recovery.reports import ModeReport, NodeReport
+from ringhold.node.state.raft.configuration import Configuration
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -9,13 +9,13 @@ from support.ring_nodes import node_records
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PlacementReply
 from ringhold.gossip.core.member import MemberState
-from ringhold.node.raft.configuration import Configuration
-from ringhold.node.rebalance.admin_commands import check_dead
-from ringhold.node.rebalance.majorities import check_majorities
-from ringhold.node.rebalance.placements import decode_placements, encode_placement
-from ringhold.node.rebalance.rebalancer import CollectedPlacements
-from ringhold.node.rebalance.steps import Placement
-from ringhold.node.replication.membership_change import LedGroup
+from ringhold.node.cluster.replication.membership_change import LedGroup
+from ringhold.node.control.rebalance.admin_commands import check_dead
+from ringhold.node.control.rebalance.majorities import check_majorities
+from ringhold.node.control.rebalance.placements import decode_placements, encode_placement
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.control.rebalance.steps import Placement
+from ringhold.node.state.raft.configuration import Configuration
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.placement import initial_topology
 

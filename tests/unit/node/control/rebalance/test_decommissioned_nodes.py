@@ -9,9 +9,9 @@ from support.memory_engine import MemoryEngine
 from support.ring_nodes import node_record
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.changes import remove
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import NodeState

@@ -8,12 +8,12 @@ import pytest
 from support.ring_nodes import node_record
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import FileShare, RoomReport, WitnessReply
-from ringhold.node.rebalance.healing_forecast import find_shortage
-from ringhold.node.rebalance.healing_rules import FORGET_S, Decision, Evidence, decide
-from ringhold.node.rebalance.rebalancer import CollectedPlacements
-from ringhold.node.rebalance.room import GROWTH_FACTOR, ReportedSpace
-from ringhold.node.rebalance.steps import Placement
-from ringhold.node.rebalance.witness import COUNTED_S_MAX, Sighting, Spell, next_spells
+from ringhold.node.control.rebalance.healing_forecast import find_shortage
+from ringhold.node.control.rebalance.healing_rules import FORGET_S, Decision, Evidence, decide
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.control.rebalance.room import GROWTH_FACTOR, ReportedSpace
+from ringhold.node.control.rebalance.steps import Placement
+from ringhold.node.control.rebalance.witness import COUNTED_S_MAX, Sighting, Spell, next_spells
 from ringhold.ring import changes
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import FEATURE_LEVEL, NodeState, Topology

@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from support.ring_nodes import node_record
 
-from ringhold.node.admin.cluster_health import missing_hosts
-from ringhold.node.rebalance.steps import AddLearner, Placement, next_steps
+from ringhold.node.control.admin.cluster_health import missing_hosts
+from ringhold.node.control.rebalance.steps import AddLearner, Placement, next_steps
 from ringhold.ring.changes import admit, complete_moves, decommission
 from ringhold.ring.node import NodeDescriptor, process_name
 from ringhold.ring.placement import initial_topology

@@ -17,17 +17,17 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 
 from ringhold.api.errors import InDoubt, Overloaded, Unavailable
 from ringhold.gossip.core.member import Member, MemberState
-from ringhold.node.own_records.topology_store import TopologyStore
-from ringhold.node.rebalance.node_admission import NodeAdmission
-from ringhold.node.rebalance.rebalancer import CollectedPlacements
-from ringhold.node.rebalance.steps import Placement
-from ringhold.node.rebalance.topology_changes import TopologyChanges, run_inline
-from ringhold.node.replication.events import GroupsEvent
-from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
-from ringhold.node.replication.replication import NodeProcess, Replication
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.runtime.supervisor import Supervisor
-from ringhold.node.statemachine.topology import TopologyStateMachine, TopologyWritten, encode_change
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.base.runtime.supervisor import Supervisor
+from ringhold.node.cluster.replication.events import GroupsEvent
+from ringhold.node.cluster.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.cluster.replication.replication import NodeProcess, Replication
+from ringhold.node.control.rebalance.node_admission import NodeAdmission
+from ringhold.node.control.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.control.rebalance.steps import Placement
+from ringhold.node.control.rebalance.topology_changes import TopologyChanges, run_inline
+from ringhold.node.state.own_records.topology_store import TopologyStore
+from ringhold.node.state.statemachine.topology import TopologyStateMachine, TopologyWritten, encode_change
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState, Topology

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.node.rebalance.snapshot_advice import Lag, quicker_by_snapshot
+from ringhold.node.control.rebalance.snapshot_advice import Lag, quicker_by_snapshot
 
 CASES = {
     "a slow replay": ([(101, 100, 200)], [0]),

@@ -8,9 +8,15 @@ from random import Random
 import pytest
 from support.ring_nodes import node_record
 
-from ringhold.node.raft.configuration import VoterChange
-from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningTransfers, next_steps
-from ringhold.node.replication.spread import Spread
+from ringhold.node.cluster.replication.spread import Spread
+from ringhold.node.control.rebalance.steps import (
+    COPIES_PER_TARGET_MAX,
+    AddLearner,
+    Placement,
+    RunningTransfers,
+    next_steps,
+)
+from ringhold.node.state.raft.configuration import VoterChange
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -5,8 +5,8 @@ from functools import partial
 import pytest
 from support.ring_nodes import node_records, with_targets
 
-from ringhold.node.rebalance.room import Host
-from ringhold.node.rebalance.steps import (
+from ringhold.node.control.rebalance.room import Host
+from ringhold.node.control.rebalance.steps import (
     COPIES_PER_SOURCE_MAX,
     COPIES_PER_TARGET_MAX,
     REMOVALS_PER_ROUND_MAX,

@@ -7,11 +7,11 @@ import pytest
 from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.commands import PROVISIONAL_ANCHORS
 from ringhold.api.errors import InDoubt, InvalidRequest, Reason, TimedOut, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.raft.states import LogClock
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.core.wire.commands import PROVISIONAL_ANCHORS
+from ringhold.node.state.raft.states import LogClock
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

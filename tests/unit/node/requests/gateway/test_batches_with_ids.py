@@ -7,10 +7,10 @@ from support.small_cluster import PARTITIONS, REPLY_LOST, REQUEST_LOST, small_cl
 from support.transacting import declare, lose, states, transact, value
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.transactions import claiming_writes
+from ringhold.core.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX
+from ringhold.node.requests.transactions import claiming_writes
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long
@@ -35,7 +35,7 @@ def long_keys(cluster, node_id):
 @virtual_time
 async def test_all_partitions_share_their_claims(per_command, rounds, monkeypatch):
     """The gateway knows no log time of most. If they have several commands, the followers share a second attempt."""
-    for module in ("api._internal.wire.commands", "node.gateway.batches"):
+    for module in ("core.wire.commands", "node.requests.gateway.batches"):
         monkeypatch.setattr(f"ringhold.{module}.MUTATIONS_PER_COMMAND_MAX", per_command)
     shared = []
     run_together = claiming_writes.ClaimingWrites._run_together

@@ -7,8 +7,8 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader_service import parse_proposed
-from ringhold.node.statemachine.operations import Command, Condition, ConditionKind, encode_set
+from ringhold.node.requests.leader_service import parse_proposed
+from ringhold.node.state.statemachine.operations import Command, Condition, ConditionKind, encode_set
 
 ABSENT = kv_pb2.Condition(absent=True)
 

@@ -11,13 +11,13 @@ from support.small_cluster import PARTITIONS, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import Patch
-from ringhold.api._internal.aggregates.notation import NamedAggregation
-from ringhold.api._internal.filters.parsing import Filter
-from ringhold.api._internal.slicing import NEEDS_MEMORY
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria, PatchMatchesRequest, QueryRequest
-from ringhold.node.query.leader.local_query import LARGE_QUERIES_MAX
-from ringhold.node.statemachine import patch_results
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.slicing import NEEDS_MEMORY
+from ringhold.node.requests.query.leader.local_query import LARGE_QUERIES_MAX
+from ringhold.node.state.statemachine import patch_results
 
 pytestmark = pytest.mark.long
 

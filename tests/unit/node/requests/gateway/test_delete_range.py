@@ -10,7 +10,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ConditionNotMet, Incomplete, InvalidRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest, SetRequest
-from ringhold.node.gateway.bulk import delete_range
+from ringhold.node.requests.gateway.bulk import delete_range
 
 pytestmark = pytest.mark.long
 

@@ -7,10 +7,10 @@ from support.small_cluster import small_cluster
 from support.transacting import transact, transfer, value
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.filters.parsing import FIELD_OPERATORS
 from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.operations import INCREMENT, OPCODES
+from ringhold.core.language.filters.parsing import FIELD_OPERATORS
+from ringhold.node.state.statemachine.operations import INCREMENT, OPCODES
 from ringhold.ring.topology import FEATURE_LEVEL, FEATURE_LEVEL_MIN
 
 

@@ -4,15 +4,15 @@ import pytest
 from support.small_cluster import NOT_SENT, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, KeyNotFound, Overloaded, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.replication.pending import Applied
-from ringhold.node.router.outcomes import applied_outcome
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
-from ringhold.node.statemachine.operations import ParsedCommand, parse_command
+from ringhold.core.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.requests.router.outcomes import applied_outcome
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
+from ringhold.node.state.statemachine.operations import ParsedCommand, parse_command
 from ringhold.ring.hashing import partition_of
 
 

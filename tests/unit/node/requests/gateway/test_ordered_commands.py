@@ -11,8 +11,8 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.statemachine.dedupe import DedupeTable
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.topology import group_of_partition
 
 COUNT = 1_000

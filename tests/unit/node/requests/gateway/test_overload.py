@@ -13,7 +13,7 @@ from ringhold.api.errors import InDoubt, KeyNotFound
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.query.leader import local_query
+from ringhold.node.requests.query.leader import local_query
 
 
 async def write(cluster: SmallCluster, gateway: str, key: bytes, timeout_s: float = 10, size: int = 1) -> None:

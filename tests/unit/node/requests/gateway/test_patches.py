@@ -9,17 +9,17 @@ import pytest
 from support.small_cluster import REPLY_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.documents.edits import EDITS_MAX, ZONE_USES_MAX
-from ringhold.api._internal.indexes import time_zones
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader_service import parse_proposed
-from ringhold.node.replication import predictions
-from ringhold.node.router import router
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import Command, encode_patch
-from ringhold.node.statemachine.patches import COMPUTED, encode_requested
+from ringhold.core.language.documents.edits import EDITS_MAX, ZONE_USES_MAX
+from ringhold.core.language.indexes import time_zones
+from ringhold.node.cluster.replication import predictions
+from ringhold.node.requests.leader_service import parse_proposed
+from ringhold.node.requests.router import router
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import Command, encode_patch
+from ringhold.node.state.statemachine.patches import COMPUTED, encode_requested
 
 ONE = {"n": "1"}
 

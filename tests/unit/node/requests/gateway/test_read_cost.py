@@ -11,8 +11,8 @@ from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import batches
-from ringhold.node.reading import pair_counts, queries
+from ringhold.node.requests.gateway import batches
+from ringhold.node.state.reading import pair_counts, queries
 from ringhold.ring.topology import group_of_partition
 
 VALUE = bytes(10 * KIB)

@@ -6,14 +6,14 @@ import pytest
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
-from ringhold.node.replication.pending import Applied
-from ringhold.node.router.outcomes import check_answered
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
-from ringhold.node.statemachine.encoding import Verdict, encode_outcome
+from ringhold.core.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX
+from ringhold.node.cluster.replication.pending import Applied
+from ringhold.node.requests.router.outcomes import check_answered
+from ringhold.node.state.raft.replica import TIME_ENTRY_INTERVAL_S
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
+from ringhold.node.state.statemachine.encoding import Verdict, encode_outcome
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

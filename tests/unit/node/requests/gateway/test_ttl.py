@@ -10,11 +10,11 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.leader_service import parse_proposed
-from ringhold.node.reading import queries
-from ringhold.node.replication import expiry
-from ringhold.node.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.cluster.replication import expiry
+from ringhold.node.requests.leader_service import parse_proposed
+from ringhold.node.state.reading import queries
+from ringhold.node.state.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
+from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of
 
 pytestmark = pytest.mark.long

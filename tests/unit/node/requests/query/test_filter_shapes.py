@@ -5,12 +5,12 @@ import json
 import pytest
 from support.planner_cases import THEMES, Cases
 
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.slicing import finished
-from ringhold.node.query.planning import index_choice, plan_cache
-from ringhold.node.query.planning.index_choice import NO_ORDER, access_to, parse_order
-from ringhold.node.query.planning.plan_cache import FilterShapes, ranked
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import finished
+from ringhold.node.requests.query.planning import index_choice, plan_cache
+from ringhold.node.requests.query.planning.index_choice import NO_ORDER, access_to, parse_order
+from ringhold.node.requests.query.planning.plan_cache import FilterShapes, ranked
 
 
 def best(shapes, candidates, wanted):

@@ -14,7 +14,7 @@ from ringhold.api.client._core.wire import query_request
 from ringhold.api.client.operations import Where
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.reading import pair_counts
+from ringhold.node.state.reading import pair_counts
 
 pytestmark = pytest.mark.long
 

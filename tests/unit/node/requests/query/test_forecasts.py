@@ -15,8 +15,8 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.node.query.leader import large_reads
-from ringhold.node.query.leader.forecasts import Forecast
+from ringhold.node.requests.query.leader import large_reads
+from ringhold.node.requests.query.leader.forecasts import Forecast
 
 pytestmark = pytest.mark.long
 

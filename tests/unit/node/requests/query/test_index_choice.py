@@ -6,14 +6,14 @@ from dataclasses import replace
 import pytest
 from support.planner_cases import THEMES, Cases, entries_of
 
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver
-from ringhold.api._internal.slicing import finished
-from ringhold.node.query.planning import field_bounds, index_choice
-from ringhold.node.query.planning.field_bounds import Scope
-from ringhold.node.query.planning.index_choice import access_to, parse_order
-from ringhold.node.storage.keyspace import make_pair
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver
+from ringhold.core.language.slicing import finished
+from ringhold.node.requests.query.planning import field_bounds, index_choice
+from ringhold.node.requests.query.planning.field_bounds import Scope
+from ringhold.node.requests.query.planning.index_choice import access_to, parse_order
+from ringhold.node.state.storage.keyspace import make_pair
 
 NO_ARRAY = {"$exists": False}
 

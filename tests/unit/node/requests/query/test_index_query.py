@@ -13,15 +13,15 @@ from ringhold.api.errors import DataLoss, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import Respond
-from ringhold.node.query.execution.scatter_gather import SHORT_PAGES_MAX, node_limit
-from ringhold.node.query.leader import local_query
-from ringhold.node.query.leader.local_query import NodeAnswer
-from ringhold.node.statemachine.query_spec import (
+from ringhold.node.cluster.peers.exchange import Respond
+from ringhold.node.requests.query.execution.scatter_gather import SHORT_PAGES_MAX, node_limit
+from ringhold.node.requests.query.leader import local_query
+from ringhold.node.requests.query.leader.local_query import NodeAnswer
+from ringhold.node.state.statemachine.query_spec import (
     QuerySpec,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import EngineView, KeyRange, ViewClosed, WriteBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import EngineView, KeyRange, ViewClosed, WriteBatch
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

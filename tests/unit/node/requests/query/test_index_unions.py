@@ -10,23 +10,30 @@ from support.indexed_group import IndexedGroup
 from support.memory_engine import MemoryEngine
 from support.record_group import GROUP
 
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_values import join_fields
-from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
-from ringhold.node.query.leader.narrowing import narrowed
-from ringhold.node.query.planning.index_choice import parse_order
-from ringhold.node.query.planning.index_unions import UnionSearch, branches_of, united_part
-from ringhold.node.query.wire import decode_query, encode_query
-from ringhold.node.reading import merged_ranges
-from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
-from ringhold.node.reading.filtered_queries import filtered_query
-from ringhold.node.reading.united_indexes import BranchOrder, read_as_one
-from ringhold.node.statemachine.query_spec import CountProgress, IndexBranch, PageLimits, QuerySpec, RecordTest, Source
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import END, Bounds, bounds_after, make_pair
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_values import join_fields
+from ringhold.core.language.slicing import finished
+from ringhold.node.requests.query.leader.narrowing import narrowed
+from ringhold.node.requests.query.planning.index_choice import parse_order
+from ringhold.node.requests.query.planning.index_unions import UnionSearch, branches_of, united_part
+from ringhold.node.requests.query.wire import decode_query, encode_query
+from ringhold.node.state.reading import merged_ranges
+from ringhold.node.state.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
+from ringhold.node.state.reading.filtered_queries import filtered_query
+from ringhold.node.state.reading.united_indexes import BranchOrder, read_as_one
+from ringhold.node.state.statemachine.query_spec import (
+    CountProgress,
+    IndexBranch,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_after, make_pair
 
 
 class Leader:

@@ -8,12 +8,12 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.indexes.selections import require_select
-from ringhold.api._internal.wire.filtered import with_plain_match
 from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.selections import require_select
+from ringhold.core.wire.filtered import with_plain_match
 from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.ring.access import Permissions, Right
 

@@ -8,15 +8,15 @@ from support.stopped_nodes import known_topology
 from support.virtual_time import virtual_time
 
 from ringhold import RingholdError
-from ringhold.api._internal.filters.parsing import filter_text
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria
-from ringhold.node.query.planning import criteria_planning
-from ringhold.node.query.planning.criteria_planning import NO_PREFERENCES, CriteriaPlanning
-from ringhold.node.query.planning.plans import KnownCatalog
-from ringhold.node.statemachine.catalog import READY, entry_of
+from ringhold.core.language.filters.parsing import filter_text
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.node.requests.query.planning import criteria_planning
+from ringhold.node.requests.query.planning.criteria_planning import NO_PREFERENCES, CriteriaPlanning
+from ringhold.node.requests.query.planning.plans import KnownCatalog
+from ringhold.node.state.statemachine.catalog import READY, entry_of
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL
 

@@ -11,17 +11,17 @@ from support.indexed_group import IndexedGroup
 from support.planner_cases import Cases
 from support.record_group import GROUP
 
-from ringhold.api._internal.filters.parsing import filter_text, parse_filter
-from ringhold.api._internal.indexes.index_definitions import SIGNED_RULES, IndexDefinition
-from ringhold.api._internal.slicing import finished
-from ringhold.node.query.leader import narrowing
-from ringhold.node.query.planning import field_bounds, index_choice
-from ringhold.node.query.planning.criteria_planning import selected_part
-from ringhold.node.query.planning.field_bounds import Scope
-from ringhold.node.query.planning.index_choice import access_to, parse_order
-from ringhold.node.reading.filtered_queries import filtered_query
-from ringhold.node.statemachine.query_spec import PageLimits, QuerySpec, RecordTest, Source
-from ringhold.node.storage.keyspace import END, Bounds, bounds_after
+from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.index_definitions import SIGNED_RULES, IndexDefinition
+from ringhold.core.language.slicing import finished
+from ringhold.node.requests.query.leader import narrowing
+from ringhold.node.requests.query.planning import field_bounds, index_choice
+from ringhold.node.requests.query.planning.criteria_planning import selected_part
+from ringhold.node.requests.query.planning.field_bounds import Scope
+from ringhold.node.requests.query.planning.index_choice import access_to, parse_order
+from ringhold.node.state.reading.filtered_queries import filtered_query
+from ringhold.node.state.statemachine.query_spec import PageLimits, QuerySpec, RecordTest, Source
+from ringhold.node.state.storage.keyspace import END, Bounds, bounds_after
 
 
 class View:

@@ -2,12 +2,12 @@
 
 import pytest
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.planning.selection_ranges import selected_ranges
-from ringhold.node.storage.keyspace import equals_bounds
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.node.requests.query.planning.selection_ranges import selected_ranges
+from ringhold.node.state.storage.keyspace import equals_bounds
 
 VALUES = ["0", "old", False, True, 7, 36]
 

@@ -3,9 +3,9 @@
 import pytest
 from xxhash import xxh3_64_digest
 
-from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import InvalidRequest
-from ringhold.node.storage.keyspace import Bounds, equals_bounds, make_pair, prefix_bounds, range_bounds
+from ringhold.core.wire import page_token
+from ringhold.node.state.storage.keyspace import Bounds, equals_bounds, make_pair, prefix_bounds, range_bounds
 
 CHECKSUM = page_token.query_checksum("city", "equals", equals_bounds(b"Paris"), descending=False)
 LAST = make_pair(b"Paris", b"user:1")

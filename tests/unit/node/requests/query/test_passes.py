@@ -10,11 +10,11 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.leader import local_query
-from ringhold.node.query.planning import named_index_planning
-from ringhold.node.query.wire import decode_query
-from ringhold.node.reading import queries
-from ringhold.node.storage.engine import ViewClosed
+from ringhold.node.requests.query.leader import local_query
+from ringhold.node.requests.query.planning import named_index_planning
+from ringhold.node.requests.query.wire import decode_query
+from ringhold.node.state.reading import queries
+from ringhold.node.state.storage.engine import ViewClosed
 
 VALUES = [b"v%d" % number for number in range(8)]
 

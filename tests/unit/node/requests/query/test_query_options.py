@@ -12,13 +12,13 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, KeyNotFound, RingholdError, StartsWith
-from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.bulk.key_pages import PendingKeys
-from ringhold.node.query.execution.scatter_gather import ScatterGather
-from ringhold.node.reading.queries import FILTERS_MAX
+from ringhold.core.wire import page_token
+from ringhold.node.requests.gateway.bulk.key_pages import PendingKeys
+from ringhold.node.requests.query.execution.scatter_gather import ScatterGather
+from ringhold.node.state.reading.queries import FILTERS_MAX
 from ringhold.ring.access import Permissions, Right
 
 

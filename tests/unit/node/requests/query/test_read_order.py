@@ -9,8 +9,8 @@ import pytest
 from support.busy_node import now
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
-from ringhold.node.query.leader.read_order import OVERTAKING_S_MAX, ReadOrder
-from ringhold.node.runtime.event_loop import NodeEventLoop, next_slice
+from ringhold.node.base.runtime.event_loop import NodeEventLoop, next_slice
+from ringhold.node.requests.query.leader.read_order import OVERTAKING_S_MAX, ReadOrder
 
 SLICE_S = 0.01
 DAY_S = 86_400

@@ -11,7 +11,7 @@ from ringhold.api.errors import Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import Respond
+from ringhold.node.cluster.peers.exchange import Respond
 from ringhold.ring.hashing import partition_of
 
 ALL = kv_pb2.Range()

@@ -11,13 +11,13 @@ from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire import page_token
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import leader_service
-from ringhold.node.query.execution import visible_matches
+from ringhold.core.wire import page_token
+from ringhold.node.requests import leader_service
+from ringhold.node.requests.query.execution import visible_matches
 from ringhold.node.server.access.rights import keep_allowed
-from ringhold.node.storage.keyspace import make_pair, split_pair
+from ringhold.node.state.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of
 
 pytestmark = pytest.mark.long

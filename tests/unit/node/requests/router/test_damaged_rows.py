@@ -13,13 +13,13 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DataLoss, Incomplete, InDoubt, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
-from ringhold.node.replication.pending import NotLeader
-from ringhold.node.router.failures import from_failure, to_failure
-from ringhold.node.router.retries import LOST_REPORT_S_MAX
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
+from ringhold.node.cluster.replication.pending import NotLeader
+from ringhold.node.requests.router.failures import from_failure, to_failure
+from ringhold.node.requests.router.retries import LOST_REPORT_S_MAX
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -10,7 +10,7 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.router.response_memory import OVERDRAFT, ResponseMemory
+from ringhold.node.requests.router.response_memory import OVERDRAFT, ResponseMemory
 
 
 async def gather(room, size, peaks, takes_s=0.01):

@@ -5,7 +5,7 @@ from collections.abc import Collection
 import pytest
 from support.ring_nodes import node_record
 
-from ringhold.node.router.leader_cache import LOG_TIME_EXTRAPOLATION_S_MAX, IsReachable, LeaderCache
+from ringhold.node.requests.router.leader_cache import LOG_TIME_EXTRAPOLATION_S_MAX, IsReachable, LeaderCache
 from ringhold.ring.topology import SYSTEM_GROUP, Topology
 
 GROUP = 1

@@ -8,8 +8,8 @@ from support.rows import set_of
 from support.single_node_groups import propose, rows_of
 from support.virtual_time import eventually, run_ready_tasks, virtual_time
 
-from ringhold.node.replication.pending import LeadershipLost, NotLeader
-from ringhold.node.statemachine.encoding import decode_outcome
+from ringhold.node.cluster.replication.pending import LeadershipLost, NotLeader
+from ringhold.node.state.statemachine.encoding import decode_outcome
 
 
 @virtual_time

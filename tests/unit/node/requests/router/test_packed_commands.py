@@ -9,14 +9,14 @@ from support.virtual_time import pass_time, virtual_time
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest
-from ringhold.node.gateway.leader_service import PACKED_OUTCOME_BYTES_MAX
-from ringhold.node.peers.exchange import RequestLost
-from ringhold.node.replication.pending import KeysLocked, NotLeader
-from ringhold.node.router.forwarding import applied_in
-from ringhold.node.router.request_timing import stages_in
-from ringhold.node.statemachine.encoding import Verdict, decode_row
-from ringhold.node.statemachine.operations import READ, Command, encode_operation, encode_set, encode_transaction
-from ringhold.node.statemachine.steps import ATTEMPT_BYTES, part_id
+from ringhold.node.cluster.peers.exchange import RequestLost
+from ringhold.node.cluster.replication.pending import KeysLocked, NotLeader
+from ringhold.node.requests.leader_service import PACKED_OUTCOME_BYTES_MAX
+from ringhold.node.requests.router.forwarding import applied_in
+from ringhold.node.requests.router.request_timing import stages_in
+from ringhold.node.state.statemachine.encoding import Verdict, decode_row
+from ringhold.node.state.statemachine.operations import READ, Command, encode_operation, encode_set, encode_transaction
+from ringhold.node.state.statemachine.steps import ATTEMPT_BYTES, part_id
 from ringhold.ring.topology import group_of_partition
 
 GROUP, OTHER_GROUP = group_of_partition(0), group_of_partition(1)

@@ -4,8 +4,8 @@ from random import Random
 
 from support.virtual_time import virtual_time
 
-from ringhold.node.router.retries import RetryConfig, RetryPolicy
-from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.requests.router.retries import RetryConfig, RetryPolicy
 
 CONFIG = RetryConfig(attempt_s_max=1.0, backoff_s_min=0.01, backoff_s_max=0.25)
 

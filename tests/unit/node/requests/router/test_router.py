@@ -12,14 +12,14 @@ from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual
 from ringhold.api.errors import DataLoss, Incomplete, InDoubt, InvalidRequest, Overloaded, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Failure, ReadRequest, RelayRequest, Reply, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.peers.exchange import RequestLost, RequestNotSent
-from ringhold.node.replication.pending import AnchorOutOfRange, DiskFullForNow, NotLeader, RecordLost
-from ringhold.node.router.failures import from_failure, to_failure
-from ringhold.node.router.forwarding import applied_in
-from ringhold.node.router.retries import RetryConfig
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.node.statemachine.encoding import Verdict, decode_outcome, decode_row
-from ringhold.node.statemachine.operations import Command, parse_command
+from ringhold.node.cluster.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.cluster.replication.pending import AnchorOutOfRange, DiskFullForNow, NotLeader, RecordLost
+from ringhold.node.requests.router.failures import from_failure, to_failure
+from ringhold.node.requests.router.forwarding import applied_in
+from ringhold.node.requests.router.retries import RetryConfig
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.state.statemachine.encoding import Verdict, decode_outcome, decode_row
+from ringhold.node.state.statemachine.operations import Command, parse_command
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 

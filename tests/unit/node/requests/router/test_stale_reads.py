@@ -8,9 +8,9 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api.errors import DataLoss, InvalidRequest, KeyNotFound, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.replication.pending import NotLeader, ReadAnswer
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row
-from ringhold.node.statemachine.operations import Command
+from ringhold.node.cluster.replication.pending import NotLeader, ReadAnswer
+from ringhold.node.state.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.state.statemachine.operations import Command
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

@@ -11,10 +11,10 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import DuplicateValue, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.operations import parse_command
-from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
-from ringhold.node.transactions import attempts
-from ringhold.node.transactions.claiming_writes import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
+from ringhold.node.requests.transactions import attempts
+from ringhold.node.requests.transactions.claiming_writes import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
+from ringhold.node.state.statemachine.operations import parse_command
+from ringhold.node.state.storage.keyspace import PREFIX_BYTES, Kind, kind_range
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
 

@@ -7,7 +7,7 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import FATE_THEN, Decision, Report
-from ringhold.node.statemachine.encoding import Verdict, encode_details
+from ringhold.node.state.statemachine.encoding import Verdict, encode_details
 from ringhold.ring.topology import group_of_partition
 
 ATTEMPT = bytes(16)

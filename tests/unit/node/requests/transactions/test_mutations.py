@@ -3,7 +3,7 @@
 from typing import get_args
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.transactions.mutations import MUTATIONS, MutationRequest, MutationResponse
+from ringhold.node.requests.gateway.mutations import MUTATIONS, MutationRequest, MutationResponse
 
 
 def test_each_mutation_of_a_batch_has_its_row() -> None:

@@ -10,11 +10,11 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DuplicateValue, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.parts import KEPT_ROW_BYTES_MAX
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.transactions import Transactions
-from ringhold.node.transactions.parts import AttemptParts
-from ringhold.node.transactions.plans import group_of_key
+from ringhold.node.requests.transactions.parts import AttemptParts
+from ringhold.node.requests.transactions.plans import group_of_key
+from ringhold.node.state.statemachine.parts import KEPT_ROW_BYTES_MAX
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.transactions import Transactions
 from ringhold.ring.topology import partition_of_group
 
 

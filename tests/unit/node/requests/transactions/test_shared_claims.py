@@ -11,14 +11,14 @@ from support.transacting import declare, settled, states, steps_in, value
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.operations import Command, parse_command
-from ringhold.node.statemachine.steps import GRANTS_MAX
-from ringhold.node.storage.keyspace import escape
-from ringhold.node.transactions.claiming_writes import LARGE_COMMANDS_MAX
-from ringhold.node.transactions.claims import group_of_claim
-from ringhold.node.transactions.coordinator import STEP_S_MAX
-from ringhold.node.transactions.plans import CommitPlan, group_of_key
-from ringhold.node.transactions.shared_claims import SharedClaims, sharing_sets
+from ringhold.node.requests.transactions.claiming_writes import LARGE_COMMANDS_MAX
+from ringhold.node.requests.transactions.claims import group_of_claim
+from ringhold.node.requests.transactions.coordinator import STEP_S_MAX
+from ringhold.node.requests.transactions.plans import CommitPlan, group_of_key
+from ringhold.node.requests.transactions.shared_claims import SharedClaims, sharing_sets
+from ringhold.node.state.statemachine.operations import Command, parse_command
+from ringhold.node.state.statemachine.steps import GRANTS_MAX
+from ringhold.node.state.storage.keyspace import escape
 
 pytestmark = pytest.mark.long
 

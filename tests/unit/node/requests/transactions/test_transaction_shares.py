@@ -8,11 +8,11 @@ from support.virtual_time import virtual_time
 
 from ringhold.api.errors import Overloaded
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
-from ringhold.node.replication import lock_queues
-from ringhold.node.statemachine import parts
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import Command, encode_set
-from ringhold.node.statemachine.steps import ATTEMPT_BYTES, part_id
+from ringhold.node.cluster.replication import lock_queues
+from ringhold.node.state.statemachine import parts
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import Command, encode_set
+from ringhold.node.state.statemachine.steps import ATTEMPT_BYTES, part_id
 from ringhold.ring.topology import group_of_partition
 
 GROUP, OTHER_GROUP = group_of_partition(0), group_of_partition(1)

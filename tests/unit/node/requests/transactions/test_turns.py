@@ -10,8 +10,8 @@ from support.virtual_time import end_tasks, pass_time, run_ready_tasks, virtual_
 from ringhold.api.errors import InvalidRequest, Overloaded
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.turns_pb2 import EndTurnRequest, TakeTurnRequest
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.transactions.turns import LEASE_S, WAIT_S_MAX, WEIGHT_MAX, TransactionTurns
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.requests.transactions.turns import LEASE_S, WAIT_S_MAX, WEIGHT_MAX, TransactionTurns
 from ringhold.ring.access import Permissions, Right
 
 ANN, BOB = (Permissions(name, {Right.READ: (b"",), Right.WRITE: (b"",)}) for name in ("ann", "bob"))

@@ -12,9 +12,9 @@ from support.virtual_time import eventually, virtual_time
 from ringhold.api.errors import InDoubt, RingholdError, Unavailable
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine.dedupe import DedupeTable
-from ringhold.node.transactions.coordinator import SLEEP_S_MIN, Coordinator
-from ringhold.node.transactions.plans import CONFLICTS_WITHOUT_WAITING
+from ringhold.node.requests.transactions.coordinator import SLEEP_S_MIN, Coordinator
+from ringhold.node.requests.transactions.plans import CONFLICTS_WITHOUT_WAITING
+from ringhold.node.state.statemachine.dedupe import DedupeTable
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

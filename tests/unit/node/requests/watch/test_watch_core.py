@@ -7,13 +7,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
 
-from ringhold.api._internal.wire.watch_token import decode_watch_token
 from ringhold.api.errors import Compacted, Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.history import StoredChange, StoredChangeKind
-from ringhold.node.watch.positions import (
+from ringhold.core.wire.watch_token import decode_watch_token
+from ringhold.node.requests.watch.positions import (
     CACHED_BYTES_MAX,
     PAGE_BYTES_MAX,
     UNANSWERED_S_MAX,
@@ -21,8 +19,8 @@ from ringhold.node.watch.positions import (
     GroupChanges,
     Positions,
 )
-from ringhold.node.watch.selections import Watcher, new_watcher
-from ringhold.node.watch.watcher_turns import (
+from ringhold.node.requests.watch.selections import Watcher, new_watcher
+from ringhold.node.requests.watch.watcher_turns import (
     PROGRESS_INTERVAL_S,
     AwaitChanges,
     ReportProgress,
@@ -30,6 +28,8 @@ from ringhold.node.watch.watcher_turns import (
     StartWatchers,
     WatcherTurns,
 )
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.history import StoredChange, StoredChangeKind
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import group_of_partition
 

@@ -11,16 +11,16 @@ from support.damage import flip_bit
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.wire.watch_token import decode_watch_token
 from ringhold.api.errors import Compacted, ConditionNotMet, Incomplete, InvalidRequest, Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
-from ringhold.node.statemachine import history
-from ringhold.node.storage.keyspace import Kind, history_key
-from ringhold.node.watch import local_history
-from ringhold.node.watch.streams import WatchStream
+from ringhold.core.wire.watch_token import decode_watch_token
+from ringhold.node.requests.watch import local_history
+from ringhold.node.requests.watch.streams import WatchStream
+from ringhold.node.state.statemachine import history
+from ringhold.node.state.storage.keyspace import Kind, history_key
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 

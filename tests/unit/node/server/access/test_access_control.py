@@ -12,7 +12,7 @@ from support.call_server import plain_caller
 from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, turns_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.runtime.clock import BootClock
+from ringhold.node.base.runtime.clock import BootClock
 from ringhold.node.server.access.access_control import AccessControl
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.access.caller import Caller

@@ -6,12 +6,12 @@ import pytest
 from support.ring_nodes import node_record
 
 from ringhold import Grant, RateLimited, Right, Role, User
-from ringhold.api._internal.wire.access import message_of, operation_of
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.wire.access import message_of, operation_of
 from ringhold.node.server.access.rate_limits import RateLimits, cost_of
 from ringhold.node.server.methods import BACKUPS, INDEXES, KV, METHODS, QUERIES, SIMPLE, USAGE
-from ringhold.node.statemachine.topology import decode_change, encode_change
+from ringhold.node.state.statemachine.topology import decode_change, encode_change
 from ringhold.ring.access import AccessRules, DeleteUser, InvalidAccessRules
 from ringhold.ring.changes import TopologyChange, change_access
 from ringhold.ring.placement import initial_topology

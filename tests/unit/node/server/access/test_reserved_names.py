@@ -9,10 +9,10 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX, command_id
 from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.query.leader.local_query import LocalQueries
+from ringhold.core.wire.commands import DRAWN_BYTES, DRAWN_MARK, MUTATIONS_PER_COMMAND_MAX, command_id
+from ringhold.node.requests.query.leader.local_query import LocalQueries
 from ringhold.node.server.access import reserved_names
 from ringhold.node.server.distributed_storage_engine import SimpleService
 from ringhold.node.server.methods import KV, METHODS, SIMPLE

@@ -10,8 +10,8 @@ import pytest
 from support.call_server import plain_caller
 from support.nodes import wait_until
 
-from ringhold.api._internal.wire.status import shortened_text
 from ringhold.api.errors import Unavailable
+from ringhold.core.wire.status import shortened_text
 from ringhold.node.server.access.caller import PROXY_HEADERS, Caller
 from ringhold.node.server.access.trust import Trust
 from ringhold.node.server.access.unix_users import UnknownUnixUser, unix_user_of

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 import pytest
 from support.grpc_servers import SERVERS, MakeServer
 
-from ringhold.node.runtime.event_loop import NodeEventLoop
+from ringhold.node.base.runtime.event_loop import NodeEventLoop
 
 
 def pytest_asyncio_loop_factories() -> Mapping[str, Callable[[], NodeEventLoop]]:

@@ -11,7 +11,7 @@ from support.grpc_servers import SERVICE, Context, MakeServer, Served, echo, ser
 from support.http2 import CANCEL, DATA, RST_STREAM, http_connection
 from support.polling import poll_until
 
-from ringhold.api._internal.wire.channels import Options, keepalive
+from ringhold.core.wire.channels import Options, keepalive
 
 
 class Handlers:

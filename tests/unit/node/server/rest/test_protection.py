@@ -15,8 +15,8 @@ from support.virtual_time import eventually
 from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
-from ringhold.node.query.leader import local_query
-from ringhold.node.runtime import slices
+from ringhold.node.base.runtime import slices
+from ringhold.node.requests.query.leader import local_query
 from ringhold.node.server import http_connections
 from ringhold.node.server.methods import METHODS, QUERIES, USAGE
 from ringhold.node.server.rest import call as rest_call

@@ -10,10 +10,10 @@ from support.rest import HttpClient, RestNode, rest_node
 from support.small_cluster import REPLY_LOST, REQUEST_LOST, no_faults
 from support.virtual_time import eventually
 
-from ringhold.api._internal.documents.json_forms import token_text
 from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.documents.json_forms import token_text
 
 
 @pytest.fixture

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from ringhold.api.limits import MIB
-from ringhold.node.datadir import disk_space
-from ringhold.node.datadir.disk_space import (
+from ringhold.node.state.datadir import disk_space
+from ringhold.node.state.datadir.disk_space import (
     BALLAST_BYTES_MAX,
     BALLAST_FILE,
     SMALL_BALLAST_BYTES,
@@ -15,7 +15,7 @@ from ringhold.node.datadir.disk_space import (
     DiskSpace,
     LocalDirectoryDevice,
 )
-from ringhold.node.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import FolderError
 
 
 @pytest.fixture

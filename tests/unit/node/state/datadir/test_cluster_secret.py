@@ -8,8 +8,9 @@ import pytest
 from support.polling import poll_until
 
 from ringhold.gossip.cluster_secrets import ClusterSecrets
-from ringhold.node.datadir import cluster_secret
-from ringhold.node.datadir.cluster_secret import (
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.state.datadir import cluster_secret
+from ringhold.node.state.datadir.cluster_secret import (
     FILE_BYTES_MAX,
     SECRET_FILE,
     ClusterSecretError,
@@ -17,7 +18,6 @@ from ringhold.node.datadir.cluster_secret import (
     follow_secret_file,
     read_cluster_secrets,
 )
-from ringhold.node.runtime.clock import BootClock
 
 SECRET = b"x" * 43
 NEW_SECRET = b"y" * 64

@@ -8,12 +8,12 @@ import pytest
 from support.devices import leave_free, small_disk
 from support.nodes import wait_until
 
-from ringhold.node.datadir.disk_space import CompactionsPaused, DirectoryDevice, DiskSpaceMonitor, NoRoom, Reserve
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb import room
-from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.state.datadir.disk_space import CompactionsPaused, DirectoryDevice, DiskSpaceMonitor, NoRoom, Reserve
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.rocksdb import room
+from ringhold.node.state.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.state.storage.rocksdb.options import MIB, RocksdbConfig
 
 pytestmark = pytest.mark.long
 

@@ -10,13 +10,19 @@ from support.scrapes import scrape
 from support.simulated_cluster import DEADLINE_S, SimulatedCluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.cli.views.cluster import notes
 from ringhold.api.client._core.wire import result_of
 from ringhold.api.client.results import ClusterStatus
 from ringhold.api.errors import Overloaded, error_for
-from ringhold.node.datadir.disk_space import DiskSpace, DiskSpaceChanged, DiskSpaceMonitor, Reserve, reserve_in_bytes
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.storage.engine import CompactionSpace, EngineFailed
+from ringhold.api.views.cluster import notes
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.state.datadir.disk_space import (
+    DiskSpace,
+    DiskSpaceChanged,
+    DiskSpaceMonitor,
+    Reserve,
+    reserve_in_bytes,
+)
+from ringhold.node.state.storage.engine import CompactionSpace, EngineFailed
 
 pytestmark = pytest.mark.long
 

@@ -13,13 +13,13 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from ringhold.gossip.core.member import GENERATION_MAX
-from ringhold.node.datadir.directory import DataDirectory, Identity, _checksum, format_identity, parse_identity
-from ringhold.node.storage.directory_lock import FolderError
+from ringhold.node.state.datadir.directory import DataDirectory, Identity, _checksum, format_identity, parse_identity
+from ringhold.node.state.storage.directory_lock import FolderError
 
 HOLDER = """
 import sys
 from pathlib import Path
-from ringhold.node.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.directory import DataDirectory
 folder = DataDirectory(Path(sys.argv[1]))
 print("held", flush=True)
 sys.stdin.read()

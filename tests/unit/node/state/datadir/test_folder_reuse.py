@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from ringhold.node.datadir import directory_reuse
-from ringhold.node.datadir.directory import DataDirectory, Identity
-from ringhold.node.datadir.directory_reuse import reuse_directory
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.synced_position import POSITION_FILE
+from ringhold.node.state.datadir import directory_reuse
+from ringhold.node.state.datadir.directory import DataDirectory, Identity
+from ringhold.node.state.datadir.directory_reuse import reuse_directory
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.synced_position import POSITION_FILE
 
 
 class Crash(Exception):

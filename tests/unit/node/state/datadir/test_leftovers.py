@@ -3,8 +3,8 @@
 from contextlib import closing
 from pathlib import Path
 
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.datadir.leftovers import DirectoryLeftovers
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.leftovers import DirectoryLeftovers
 
 
 def create_node(path: Path, *, has_left: bool) -> None:

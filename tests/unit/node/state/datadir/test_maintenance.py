@@ -5,9 +5,9 @@ import asyncio
 from support.memory_engine import MemoryEngine
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.node.datadir.maintenance import maintain_engine
-from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.base.runtime.clock import LoopClock
+from ringhold.node.state.datadir.maintenance import maintain_engine
+from ringhold.node.state.storage.engine import WriteBatch
 
 
 class EngineWithWork(MemoryEngine):

@@ -15,12 +15,12 @@ from support.ports import free_ports
 from support.stopped_nodes import make_node
 
 from ringhold.node.cli.doctor.node_user import NodeUser, acting_as
-from ringhold.node.datadir.cluster_secret import create_cluster_secret
-from ringhold.node.datadir.directory import DataDirectory, read_identity
-from ringhold.node.datadir.ownership import give_files, preserving_access
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import EngineDamaged, EngineFailed
-from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.state.datadir.cluster_secret import create_cluster_secret
+from ringhold.node.state.datadir.directory import DataDirectory, read_identity
+from ringhold.node.state.datadir.ownership import give_files, preserving_access
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import EngineDamaged, EngineFailed
+from ringhold.node.state.storage.opening import ENGINES, open_engine
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root may change owners")
 

@@ -8,10 +8,10 @@ import pytest
 from support.devices import small_disk
 
 from ringhold.api.limits import MIB
-from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reserve, TransferReservation, read_disk_space
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.opening import open_engine
+from ringhold.node.state.datadir.disk_space import DiskSpace, NoRoom, Reserve, TransferReservation, read_disk_space
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
+from ringhold.node.state.storage.opening import open_engine
 
 RESERVE, FLOOR, TOTAL = 1_000, 1_250, 100_000
 

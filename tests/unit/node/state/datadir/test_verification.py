@@ -15,27 +15,27 @@ from support.ring_nodes import node_records
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ringhold.gossip.core.wire import encode
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.datadir.verification import (
+from ringhold.node.process.startup import complete_adoption
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.datadir.verification import (
     DAMAGE_FILE,
     EngineOpener,
     accept_engine,
     stage_accepted_position,
     write_damage_note,
 )
-from ringhold.node.own_records.known_members import MEMBER_PREFIX, load_known_members, member_key
-from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
-from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
-from ringhold.node.process.startup import complete_adoption
-from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
-from ringhold.node.storage.keyspace import vote_key
-from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.replica_records import HEALTHY, INSTALLING, put_replica_record
-from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
-from ringhold.node.storage.synced_position import POSITION_FILE, SLOT_DISTANCE, new_engine_id, read_position_file
+from ringhold.node.state.own_records.known_members import MEMBER_PREFIX, load_known_members, member_key
+from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, RebuiltEngine, load_rebuilt_engine
+from ringhold.node.state.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
+from ringhold.node.state.storage.cache import CachedEngine
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
+from ringhold.node.state.storage.keyspace import vote_key
+from ringhold.node.state.storage.opening import ENGINES, open_engine
+from ringhold.node.state.storage.replica_records import HEALTHY, INSTALLING, put_replica_record
+from ringhold.node.state.storage.sequenced import POSITION_KEY, SequencedEngine
+from ringhold.node.state.storage.synced_position import POSITION_FILE, SLOT_DISTANCE, new_engine_id, read_position_file
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -6,9 +6,9 @@ from support.gossip import member
 from support.memory_engine import MemoryEngine
 
 from ringhold.gossip.core.wire import encode
-from ringhold.node.own_records.known_members import load_known_members, member_key
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.own_records.known_members import load_known_members, member_key
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 
 
 def test_a_stored_member_outside_of_the_limits_does_not_prevent_a_start() -> None:

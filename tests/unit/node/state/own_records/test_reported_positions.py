@@ -7,11 +7,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.own_records.reported_positions import ReportedPosition, ReportedPositions, reported_position_key
-from ringhold.node.peers.incarnations import ProcessIncarnation, is_below_reported
-from ringhold.node.storage.checksums import Damaged, add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.synced_position import EnginePosition, new_engine_id
+from ringhold.node.cluster.peers.incarnations import ProcessIncarnation, is_below_reported
+from ringhold.node.state.own_records.reported_positions import (
+    ReportedPosition,
+    ReportedPositions,
+    reported_position_key,
+)
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.synced_position import EnginePosition, new_engine_id
 
 
 def at(number: int, generation: int = 1) -> EnginePosition:

@@ -12,11 +12,11 @@ from support.ring_nodes import node_record, node_records, with_node, with_target
 from support.virtual_time import run_ready_tasks, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ringhold.node.own_records.topology_store import ForeignTopology, TopologyReplaced, TopologyStore
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.topology import load_topology
-from ringhold.node.storage.engine import Engine, EngineFailed
-from ringhold.node.storage.replica_records import hosted_groups
+from ringhold.node.state.own_records.topology_store import ForeignTopology, TopologyReplaced, TopologyStore
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.topology import load_topology
+from ringhold.node.state.storage.engine import Engine, EngineFailed
+from ringhold.node.state.storage.replica_records import hosted_groups
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP, Topology, group_of_partition
 

@@ -4,9 +4,9 @@ import pytest
 from support.raft_replica import harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.clock_readings import LOG_TIME_MS_MAX, encode_readings
-from ringhold.node.raft.messages import VOTE_RESPONSE
-from ringhold.node.raft.validation import InvalidMessage, check_heartbeat, check_numbers
+from ringhold.node.state.raft.clock_readings import LOG_TIME_MS_MAX, encode_readings
+from ringhold.node.state.raft.messages import VOTE_RESPONSE
+from ringhold.node.state.raft.validation import InvalidMessage, check_heartbeat, check_numbers
 
 
 def test_a_reading_only_advances_a_log_with_the_same_last_entry() -> None:

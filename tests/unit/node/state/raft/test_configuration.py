@@ -5,9 +5,9 @@ from itertools import combinations, product
 import pytest
 from support.raft_replica import initial_configuration
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
-from ringhold.node.raft.configuration_log import ConfigurationLog
-from ringhold.node.raft.validation import InvalidMessage, check_configuration
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
+from ringhold.node.state.raft.configuration_log import ConfigurationLog
+from ringhold.node.state.raft.validation import InvalidMessage, check_configuration
 
 ONE, TWO, THREE = (initial_configuration(["n1", "n2", "n3"][:count]) for count in (1, 2, 3))
 

@@ -2,7 +2,7 @@
 
 from support.raft_replica import FIVE, entry, harness, initial_configuration
 
-from ringhold.node.raft.messages import (
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     CONFIRM_LEADER,
@@ -13,8 +13,8 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.progress import MESSAGES_IN_FLIGHT_MAX
-from ringhold.node.raft.states import ReplicaRole
+from ringhold.node.state.raft.progress import MESSAGES_IN_FLIGHT_MAX
+from ringhold.node.state.raft.states import ReplicaRole
 
 # All servers
 

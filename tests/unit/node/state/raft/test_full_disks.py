@@ -2,7 +2,7 @@
 
 from support.raft_replica import Harness, harness
 
-from ringhold.node.raft.messages import APPEND_RESPONSE
+from ringhold.node.state.raft.messages import APPEND_RESPONSE
 
 
 def leader_with_full_disks(*full: str) -> Harness:

@@ -3,7 +3,7 @@
 import pytest
 from support.raft_replica import harness
 
-from ringhold.node.raft.messages import APPEND, VOTE
+from ringhold.node.state.raft.messages import APPEND, VOTE
 
 
 def test_a_second_vote_in_a_term_is_not_stored() -> None:

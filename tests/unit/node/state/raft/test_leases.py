@@ -3,7 +3,7 @@
 import pytest
 from support.raft_replica import Harness, harness, initial_configuration
 
-from ringhold.node.raft.messages import (
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     CONFIRM_LEADER,
@@ -15,8 +15,8 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.replica import QUIET_S_MIN, RETRY_S, Replica
-from ringhold.node.raft.support import SUPPORT_FROM_S, SUPPORT_S
+from ringhold.node.state.raft.replica import QUIET_S_MIN, RETRY_S, Replica
+from ringhold.node.state.raft.support import SUPPORT_FROM_S, SUPPORT_S
 
 
 def supporting_follower() -> Harness:

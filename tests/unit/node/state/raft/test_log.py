@@ -6,9 +6,9 @@ from random import Random
 import pytest
 from support.raft_replica import entry, log_of
 
-from ringhold.node.raft.entry_sizes import MERGED_SHARE, SPANS_MAX, EntrySizes
-from ringhold.node.raft.log import BYTES_IN_MEMORY_MAX, ENTRIES_IN_MEMORY_MAX, Entry, Log
-from ringhold.node.raft.progress import BYTES_IN_FLIGHT_MAX, MESSAGES_IN_FLIGHT_MAX, Progress
+from ringhold.node.state.raft.entry_sizes import MERGED_SHARE, SPANS_MAX, EntrySizes
+from ringhold.node.state.raft.log import BYTES_IN_MEMORY_MAX, ENTRIES_IN_MEMORY_MAX, Entry, Log
+from ringhold.node.state.raft.progress import BYTES_IN_FLIGHT_MAX, MESSAGES_IN_FLIGHT_MAX, Progress
 
 
 def log_in_storage(count: int) -> Log:

@@ -3,9 +3,9 @@
 from support.raft_replica import FIVE, THREE, Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER
-from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, GONE, SNAPSHOT_OFFER
+from ringhold.node.state.raft.progress import ENTRIES_PER_MESSAGE_MAX
 
 LOSS_GENERATION = 4
 """The generation of the node that reports the loss."""

@@ -2,8 +2,8 @@
 
 from support.raft_replica import FIVE, THREE, entry, harness, initial_configuration
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import (
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     PRE_VOTE,

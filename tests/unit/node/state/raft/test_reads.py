@@ -3,9 +3,9 @@
 from support.raft_replica import FIVE, Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.log import decode_entry
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, CONFIRM_LEADER_RESPONSE
-from ringhold.node.raft.replica import TIME_ENTRY_INTERVAL_S
+from ringhold.node.state.raft.log import decode_entry
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, CONFIRM_LEADER, CONFIRM_LEADER_RESPONSE
+from ringhold.node.state.raft.replica import TIME_ENTRY_INTERVAL_S
 
 
 def leader_with_read() -> Harness:

@@ -3,7 +3,7 @@
 from support.raft_replica import harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE, PRE_VOTE_RESPONSE
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE, PRE_VOTE, PRE_VOTE_RESPONSE
 
 
 def test_an_event_without_effects_returns_nothing() -> None:

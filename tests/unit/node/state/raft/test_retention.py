@@ -4,11 +4,11 @@ from dataclasses import replace
 
 from support.raft_replica import harness
 
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE
-from ringhold.node.raft.progress import GAIN_TIMEOUT_S
-from ringhold.node.raft.replica import SNAPSHOT_TIMEOUT_S
-from ringhold.node.raft.retention import LogRoom, Retention
-from ringhold.node.raft.states import LogBounds
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE
+from ringhold.node.state.raft.progress import GAIN_TIMEOUT_S
+from ringhold.node.state.raft.replica import SNAPSHOT_TIMEOUT_S
+from ringhold.node.state.raft.retention import LogRoom, Retention
+from ringhold.node.state.raft.states import LogBounds
 
 SMALL = LogBounds.fixed(entries_max=8, bytes_max=150)
 SMALL_LEFT = 7

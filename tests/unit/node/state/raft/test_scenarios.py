@@ -10,7 +10,7 @@ from support.raft_scenarios import run_scenario
 
 FOLDER = Path(__file__).with_name("scenarios")
 SCENARIOS = sorted(FOLDER.glob("*.txt"))
-CONSENSUS = Path(__file__).parents[3] / "docs" / "internals" / "consensus.md"
+CONSENSUS = Path(__file__).parents[5] / "docs" / "internals" / "consensus.md"
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)

@@ -7,11 +7,11 @@ import pytest
 from support.raft_replica import Harness, initial_configuration
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
-from ringhold.node.raft.log import Log
-from ringhold.node.raft.messages import Outbound
-from ringhold.node.raft.replica import ELECTION_TIMEOUT_S, Replica
-from ringhold.node.raft.states import RecoveredReplica, ReplicaRole
-from ringhold.node.raft.support import SUPPORT_S, Support
+from ringhold.node.state.raft.log import Log
+from ringhold.node.state.raft.messages import Outbound
+from ringhold.node.state.raft.replica import ELECTION_TIMEOUT_S, Replica
+from ringhold.node.state.raft.states import RecoveredReplica, ReplicaRole
+from ringhold.node.state.raft.support import SUPPORT_S, Support
 
 VOTERS = ("dead", "first", "second")
 TICK_S = 0.05

@@ -4,8 +4,10 @@ import pytest
 from support.raft_replica import FIVE, THREE, Harness, entry, harness, initial_configuration, log_of
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import (
+from ringhold.node.cluster.replication.heartbeats import Heartbeats
+from ringhold.node.cluster.replication.leader_transfer import LeaderTransfers
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     PRE_VOTE,
@@ -16,11 +18,9 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
-from ringhold.node.raft.replica import RETRY_S, SNAPSHOT_OFFER_INTERVAL_S, Replica
-from ringhold.node.raft.states import ReplicaRole, SnapshotMetadata
-from ringhold.node.replication.heartbeats import Heartbeats
-from ringhold.node.replication.leader_transfer import LeaderTransfers
+from ringhold.node.state.raft.progress import ENTRIES_PER_MESSAGE_MAX
+from ringhold.node.state.raft.replica import RETRY_S, SNAPSHOT_OFFER_INTERVAL_S, Replica
+from ringhold.node.state.raft.states import ReplicaRole, SnapshotMetadata
 
 
 def snapshot(

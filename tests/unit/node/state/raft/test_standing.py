@@ -4,8 +4,8 @@ import pytest
 from support.raft_replica import harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftMessage
-from ringhold.node.raft.messages import APPEND, APPEND_RESPONSE
-from ringhold.node.raft.standing import LAG_S_MAX, LagClock, Standing
+from ringhold.node.state.raft.messages import APPEND, APPEND_RESPONSE
+from ringhold.node.state.raft.standing import LAG_S_MAX, LagClock, Standing
 
 
 @pytest.mark.parametrize(("lag_s", "is_behind"), [(0, False), (2, False), (6, True)])

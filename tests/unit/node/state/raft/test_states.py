@@ -2,7 +2,7 @@
 
 from support.raft_replica import entry, log_of
 
-from ringhold.node.raft.states import PENDING_BOUNDS_MAX, LogBounds, LogClock, StalenessBound
+from ringhold.node.state.raft.states import PENDING_BOUNDS_MAX, LogBounds, LogClock, StalenessBound
 
 
 def test_log_time_advances_only_under_a_leader() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.raft.support import (
+from ringhold.node.state.raft.support import (
     DRIFT_MAX,
     RESTART_HOLD_S,
     SENT_HEARTBEATS_MAX,

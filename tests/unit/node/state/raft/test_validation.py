@@ -4,8 +4,8 @@ import pytest
 from support.raft_replica import Harness, entry, harness, initial_configuration
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftKind, RaftMessage
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.node.raft.messages import (
+from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.state.raft.messages import (
     APPEND,
     APPEND_RESPONSE,
     CONFIRM_LEADER,
@@ -14,7 +14,7 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.validation import MEMBERS_MAX, NUMBER_MAX, InvalidMessage, check_heartbeat
+from ringhold.node.state.raft.validation import MEMBERS_MAX, NUMBER_MAX, InvalidMessage, check_heartbeat
 
 HIGHEST = 2**64 - 1
 INVALID_CONFIGURATIONS = [

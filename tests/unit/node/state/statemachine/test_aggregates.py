@@ -7,24 +7,24 @@ from collections import Counter
 import pytest
 from support.rows import DictEngine, run_in_slices
 
-from ringhold.api._internal.aggregates.notation import NamedAggregation
-from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
-from ringhold.node.reading import aggregates
-from ringhold.node.reading.aggregates import aggregate_in_slices
-from ringhold.node.reading.queries import NO_TTL, RowsDamaged
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.expiry import ReadTime
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.language.aggregates.notation import NamedAggregation
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.node.state.reading import aggregates
+from ringhold.node.state.reading.aggregates import aggregate_in_slices
+from ringhold.node.state.reading.queries import NO_TTL, RowsDamaged
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.expiry import ReadTime
+from ringhold.node.state.statemachine.query_spec import (
     AggregateSpec,
     Output,
     PageLimits,
     QuerySpec,
     Source,
 )
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import Bounds, equals_bounds, index_key, range_bounds, row_key
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.keyspace import Bounds, equals_bounds, index_key, range_bounds, row_key
 
 BY_KEY = NamedAggregation.parse({"m": {"$max": "m"}}, "key", skip_invalid=False).aggregation
 SCAN = QuerySpec(

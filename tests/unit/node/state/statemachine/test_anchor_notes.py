@@ -7,12 +7,12 @@ from simulation.checkers.stored_state import check_outcomes
 from support.record_group import GROUP, Group
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
-from ringhold.node.router.anchors import _first_attempt_ms
-from ringhold.node.statemachine.anchor_notes import UNDER_WAY_MS_MAX, note_name, note_places_ms
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import Command, encode_increment, parse_command, wrap_command
+from ringhold.node.requests.router.anchors import _first_attempt_ms
+from ringhold.node.state.statemachine.anchor_notes import UNDER_WAY_MS_MAX, note_name, note_places_ms
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import Command, encode_increment, parse_command, wrap_command
 
 ADD = encode_increment(b"n", 1)
 

@@ -8,16 +8,16 @@ from simulation.checkers.stored_state import check_array_fields
 from support.indexed_group import IndexedGroup
 from support.record_group import GROUP, START_MS
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, IndexCommand, LogEntry, SurveyStep
-from ringhold.node.indexes import survey
-from ringhold.node.statemachine.array_fields import field_number
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.catalog import encode_index_command
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.operations import (
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import finished
+from ringhold.node.control.indexes import survey
+from ringhold.node.state.statemachine.array_fields import field_number
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.catalog import encode_index_command
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.operations import (
     Condition,
     ConditionKind,
     encode_delete,
@@ -25,9 +25,9 @@ from ringhold.node.statemachine.operations import (
     encode_set,
     encode_transaction,
 )
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
 
 INDEX = IndexDefinition.parse("i", b"", ["a", "b"])
 ARRAY = b'{"a": 1, "b": [1, 2]}'

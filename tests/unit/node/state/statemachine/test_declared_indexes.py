@@ -8,20 +8,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.record_group import GROUP, START_MS, Group
 
-from ringhold.api._internal.documents.json_texts import DEPTH_MAX, is_too_deep
-from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ringhold.api._internal.indexes.index_values import encode_index_value
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
-from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine import index_rows
-from ringhold.node.statemachine.catalog import READY, encode_index_command, load_catalog
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.derivation import additions_to
-from ringhold.node.statemachine.encoding import Verdict
-from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
+from ringhold.core.language.documents.json_texts import DEPTH_MAX, is_too_deep
+from ringhold.core.language.indexes.field_values import ELEMENTS_MAX
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
+from ringhold.core.language.indexes.index_values import encode_index_value
+from ringhold.core.language.slicing import finished
+from ringhold.node.control.indexes.builder import next_step
+from ringhold.node.state.statemachine import index_rows
+from ringhold.node.state.statemachine.catalog import READY, encode_index_command, load_catalog
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.derivation import additions_to
+from ringhold.node.state.statemachine.encoding import Verdict
+from ringhold.node.state.statemachine.operations import Command, encode_set, parse_command, wrap_command
 
 DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a.b"], rules=1)])
 DECLARE = encode_index_command(

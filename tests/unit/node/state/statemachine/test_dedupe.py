@@ -9,10 +9,10 @@ from support.record_group import GROUP, START_MS, Group
 from support.scrubbing import steps_of
 
 from ringhold.api.limits import KIB
-from ringhold.node.scrub.group_checks import check_group
-from ringhold.node.scrub.sweep import Sweep
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.dedupe import (
+from ringhold.node.cluster.scrub.group_checks import check_group
+from ringhold.node.cluster.scrub.sweep import Sweep
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.dedupe import (
     DEDUPE_BYTES_MAX,
     DEDUPE_RECORDS_MAX,
     DEDUPE_WINDOW_MS,
@@ -21,8 +21,8 @@ from ringhold.node.statemachine.dedupe import (
     MINUTE_MS,
     NEARLY_FULL_RATIO,
 )
-from ringhold.node.statemachine.encoding import Outcome, Verdict, decode_row
-from ringhold.node.statemachine.operations import (
+from ringhold.node.state.statemachine.encoding import Outcome, Verdict, decode_row
+from ringhold.node.state.statemachine.operations import (
     KEEP_HISTORY,
     OUTCOME_SWEEP,
     READ,
@@ -34,8 +34,8 @@ from ringhold.node.statemachine.operations import (
     encode_transaction,
     parse_command,
 )
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 
 ANN, BOB = b"ann", b"bob"
 BELOW_LEVEL, NO_USERS = None, b""
@@ -237,7 +237,7 @@ def test_one_user_has_room_for_5000_writes_per_second(user: bytes, request_id: b
 
 
 def test_the_format_of_owners_never_changes() -> None:
-    """Commands, outcomes under both kinds of keys, and shares are stored as node/storage/keyspace.py says."""
+    """Commands, outcomes under both kinds of keys, and shares are stored as node/state/storage/keyspace.py says."""
     command = Command(b"i", 1, is_resolve=True, owner=ANN).encode()
     assert command.hex(" ") == "04 00 00 00 00 00 00 00 01 00 00 00 01 69 83 61 6e 6e"
     for cut in range(1, 5):

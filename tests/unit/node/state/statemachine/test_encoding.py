@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import (
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.encoding import (
     CHANGED,
     CONDITION_NOT_MET,
     COUNTED,
@@ -22,7 +22,7 @@ from ringhold.node.statemachine.encoding import (
     encode_outcome,
     is_valid_content,
 )
-from ringhold.node.statemachine.operations import (
+from ringhold.node.state.statemachine.operations import (
     CHECK_VALUE,
     READ,
     Command,
@@ -38,7 +38,7 @@ from ringhold.node.statemachine.operations import (
     needs_space,
     parse_command,
 )
-from ringhold.node.storage.keyspace import escape
+from ringhold.node.state.storage.keyspace import escape
 
 names = st.text(min_size=1, max_size=3)
 indexes = st.lists(st.tuples(names, st.binary(max_size=3)), max_size=3)

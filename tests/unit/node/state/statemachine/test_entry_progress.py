@@ -8,9 +8,10 @@ from support.rows import DictEngine, command_of
 
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.statemachine import history
-from ringhold.node.statemachine.contract import initial_state, load_state
-from ringhold.node.statemachine.operations import (
+from ringhold.node.requests.gateway.mutations import refusal_of
+from ringhold.node.state.statemachine import history
+from ringhold.node.state.statemachine.contract import initial_state, load_state
+from ringhold.node.state.statemachine.operations import (
     DELETE_RANGE,
     KEEP_HISTORY,
     Command,
@@ -23,11 +24,10 @@ from ringhold.node.statemachine.operations import (
     encode_touch,
     encode_transaction,
 )
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.transactions.mutations import refusal_of
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.engine import WriteBatch
 
 KEYS = st.sampled_from([b"a", b"b", b"c", b"d"])
 VALUES = st.sampled_from([b"1", b"text" * 20])

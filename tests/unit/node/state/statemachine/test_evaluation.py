@@ -4,8 +4,8 @@ import pytest
 from support.record_group import START_MS, Group
 from support.rows import command_of, delete_of, increment_of, resolve_of, set_of
 
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
-from ringhold.node.statemachine.encoding import (
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.node.state.statemachine.encoding import (
     CONDITION_NOT_MET,
     NOT_A_NUMBER,
     NUMBER_OUT_OF_RANGE,
@@ -13,7 +13,7 @@ from ringhold.node.statemachine.encoding import (
     Outcome,
     Verdict,
 )
-from ringhold.node.statemachine.operations import Condition, ConditionKind
+from ringhold.node.state.statemachine.operations import Condition, ConditionKind
 
 ABSENT = Condition(ConditionKind.ABSENT)
 PRESENT = Condition(ConditionKind.PRESENT)

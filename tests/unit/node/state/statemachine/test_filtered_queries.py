@@ -7,24 +7,24 @@ from dataclasses import dataclass
 import pytest
 from support.rows import DictEngine, run_in_slices
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.wire.merge import response_bytes
 from ringhold.api.limits import MIB
-from ringhold.node.reading import filtered_queries, pair_counts, queries
-from ringhold.node.reading.filtered_queries import filtered_count, filtered_query
-from ringhold.node.reading.queries import NO_TTL, RowsDamaged
-from ringhold.node.statemachine.encoding import StoredRecord, decode_row
-from ringhold.node.statemachine.expiry import ReadTime
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.wire.merge import response_bytes
+from ringhold.node.state.reading import filtered_queries, pair_counts, queries
+from ringhold.node.state.reading.filtered_queries import filtered_count, filtered_query
+from ringhold.node.state.reading.queries import NO_TTL, RowsDamaged
+from ringhold.node.state.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.state.statemachine.expiry import ReadTime
+from ringhold.node.state.statemachine.query_spec import (
     Output,
     PageLimits,
     QuerySpec,
     RecordTest,
     Source,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import Bounds, bounds_after, make_pair
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.keyspace import Bounds, bounds_after, make_pair
 
 ALL = Bounds(b"", b"")
 HITS = parse_filter('{"hit": true}')

@@ -5,13 +5,13 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from support.record_group import START_MS, Group
 
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, Grant, IndexCommand, TransactionStep
-from ringhold.node.statemachine import records
-from ringhold.node.statemachine.catalog import encode_index_command
-from ringhold.node.statemachine.derivation import additions_to
-from ringhold.node.statemachine.operations import Command, encode_delete, encode_set, parse_command, wrap_command
-from ringhold.node.storage.keyspace import escape
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.statemachine import records
+from ringhold.node.state.statemachine.catalog import encode_index_command
+from ringhold.node.state.statemachine.derivation import additions_to
+from ringhold.node.state.statemachine.operations import Command, encode_delete, encode_set, parse_command, wrap_command
+from ringhold.node.state.storage.keyspace import escape
 
 pytestmark = pytest.mark.long
 

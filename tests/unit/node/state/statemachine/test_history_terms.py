@@ -6,18 +6,18 @@ from support.rows import set_of
 
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState
-from ringhold.node.replication.replica_sizes import temporary_disk_bytes
-from ringhold.node.statemachine import history
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.history import History, Terms, decode_change
-from ringhold.node.statemachine.operations import (
+from ringhold.node.cluster.replication.replica_sizes import temporary_disk_bytes
+from ringhold.node.state.statemachine import history
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.history import History, Terms, decode_change
+from ringhold.node.state.statemachine.operations import (
     HISTORY_TERMS,
     KEEP_ELASTIC_HISTORY,
     LIMIT_HISTORY,
     encode_operation,
     is_valid_operation,
 )
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.storage.keyspace import Kind
 
 HOUR_MS = 3_600_000
 DAY = Terms(epoch=5, kept_ms=24 * HOUR_MS, bytes_max=100 * KIB)

@@ -9,15 +9,15 @@ from support.indexed_group import IndexedGroup
 from support.planner_cases import entries_of
 from support.record_group import GROUP
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import deriver_of
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.encoding import NO_INDEXES, StoredRecord
-from ringhold.node.statemachine.index_gaps import GapSearch
-from ringhold.node.statemachine.operations import (
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import deriver_of
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.encoding import NO_INDEXES, StoredRecord
+from ringhold.node.state.statemachine.index_gaps import GapSearch
+from ringhold.node.state.statemachine.operations import (
     Condition,
     ConditionKind,
     encode_restore,

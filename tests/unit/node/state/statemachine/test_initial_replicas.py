@@ -3,11 +3,11 @@
 from support.ring_nodes import node_records
 from support.rows import DictEngine
 
-from ringhold.node.statemachine.contract import load_state
-from ringhold.node.statemachine.initial_replicas import stage_initial_replicas
-from ringhold.node.statemachine.topology import load_topology
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import hosted_groups
+from ringhold.node.state.statemachine.contract import load_state
+from ringhold.node.state.statemachine.initial_replicas import stage_initial_replicas
+from ringhold.node.state.statemachine.topology import load_topology
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import hosted_groups
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
 

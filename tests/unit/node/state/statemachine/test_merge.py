@@ -2,7 +2,7 @@
 
 import pytest
 
-from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES, InvalidAnswer, NodeMatches, merge_page
+from ringhold.core.wire.merge import MATCH_OVERHEAD_BYTES, InvalidAnswer, NodeMatches, merge_page
 
 PLENTY = 1_000_000
 

@@ -7,16 +7,16 @@ from support.rows import set_of
 from support.single_node_groups import entries_of, leading_groups, rows_of
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import deriver_of
-from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.statemachine import evaluation, operations, records
-from ringhold.node.statemachine.catalog import encode_index_command, entry_of
-from ringhold.node.statemachine.encoding import encode_content, encode_derived
-from ringhold.node.statemachine.operations import (
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_derivation import deriver_of
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.statemachine import evaluation, operations, records
+from ringhold.node.state.statemachine.catalog import encode_index_command, entry_of
+from ringhold.node.state.statemachine.encoding import encode_content, encode_derived
+from ringhold.node.state.statemachine.operations import (
     CONDITIONAL,
     OPCODES,
     Acts,
@@ -27,8 +27,14 @@ from ringhold.node.statemachine.operations import (
     encode_operation,
     is_valid_operation,
 )
-from ringhold.node.statemachine.patches import Edited, encode_edited, encode_filtered, encode_relation, encode_requested
-from ringhold.node.statemachine.quotas import FullQuotas
+from ringhold.node.state.statemachine.patches import (
+    Edited,
+    encode_edited,
+    encode_filtered,
+    encode_relation,
+    encode_requested,
+)
+from ringhold.node.state.statemachine.quotas import FullQuotas
 from ringhold.ring.topology import FEATURE_LEVEL, Quota
 
 OLD_VALUE, NEW_VALUE = b'{"a":1}', b'{"a":"longer"}'

@@ -4,9 +4,9 @@ import pytest
 from support.memory_engine import MemoryEngine
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
-from ringhold.node.statemachine.contract import UnknownCommand
-from ringhold.node.statemachine.encoding import NO_INDEXES, StoredRecord, Verdict, decode_row
-from ringhold.node.statemachine.operations import (
+from ringhold.node.state.statemachine.contract import UnknownCommand
+from ringhold.node.state.statemachine.encoding import NO_INDEXES, StoredRecord, Verdict, decode_row
+from ringhold.node.state.statemachine.operations import (
     ENTRIES,
     PATCH_RESULT,
     PREDECESSOR,
@@ -17,12 +17,12 @@ from ringhold.node.statemachine.operations import (
     parse_command,
     wrap_command,
 )
-from ringhold.node.statemachine.patches import VALUE, encode_requested, encode_result
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
+from ringhold.node.state.statemachine.patches import VALUE, encode_requested, encode_result
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
 
 PATCH = encode_patch(b"k", encode_requested(b'{"a":1}', {}, upsert=False))
 

@@ -3,19 +3,19 @@
 import pytest
 from support.rows import DictEngine, apply, command_of, query, run_in_slices, set_of
 
-from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.reading.queries import RowsDamaged, query_in_slices
-from ringhold.node.statemachine.query_spec import (
+from ringhold.core.wire.merge import MATCH_OVERHEAD_BYTES
+from ringhold.node.state.reading.queries import RowsDamaged, query_in_slices
+from ringhold.node.state.statemachine.query_spec import (
     Output,
     PageLimits,
     QuerySpec,
     Source,
 )
-from ringhold.node.statemachine.records import RecordStateMachine
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import Damaged
-from ringhold.node.storage.keyspace import Bounds, make_pair
+from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.keyspace import Bounds, make_pair
 
 ALL = keyspace.prefix_bounds(b"")
 

@@ -4,16 +4,16 @@ import pytest
 from support.indexed_group import IndexedGroup
 from support.record_group import GROUP
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.wire.read_tokens import encode_read_token
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ReadRanges
-from ringhold.node.statemachine.encoding import decode_outcome
-from ringhold.node.statemachine.operations import CHECK_RANGES, encode_operation, encode_set, encode_transaction
-from ringhold.node.statemachine.range_checks import RangeDigest
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import make_pair
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.wire.read_tokens import encode_read_token
+from ringhold.node.state.statemachine.encoding import decode_outcome
+from ringhold.node.state.statemachine.operations import CHECK_RANGES, encode_operation, encode_set, encode_transaction
+from ringhold.node.state.statemachine.range_checks import RangeDigest
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import make_pair
 
 KEYS = [b"{t}%02d" % number for number in range(20)]
 VALUE = b'{"a": "x"}'

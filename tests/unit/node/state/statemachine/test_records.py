@@ -7,15 +7,15 @@ from support.record_group import GROUP, START_MS, Group
 from support.rows import DictEngine, apply, command_of, delete_of, resolve_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.contract import UnknownCommand, load_state
-from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
-from ringhold.node.statemachine.encoding import Outcome, Verdict, encode_content
-from ringhold.node.statemachine.operations import needs_space, parse_command
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
-from ringhold.node.storage.engine import Row, WriteBatch
-from ringhold.node.storage.keyspace import Kind
+from ringhold.node.state.statemachine.contract import UnknownCommand, load_state
+from ringhold.node.state.statemachine.dedupe import DEDUPE_WINDOW_MS, MINUTE_MS
+from ringhold.node.state.statemachine.encoding import Outcome, Verdict, encode_content
+from ringhold.node.state.statemachine.operations import needs_space, parse_command
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.storage.engine import Row, WriteBatch
+from ringhold.node.state.storage.keyspace import Kind
 
 
 def entries_bytes(entries: Sequence[tuple[str, bytes]]) -> int:
@@ -269,7 +269,7 @@ def test_keys_of_an_entry_are_prefetched(monkeypatch: pytest.MonkeyPatch) -> Non
     group.apply()
     staged.prefetch(group.state_machine.keys_to_prefetch(3, entry))
     reads = group.rows.reads
-    monkeypatch.setattr("ringhold.node.statemachine.records.parse_commands", pytest.fail)
+    monkeypatch.setattr("ringhold.node.state.statemachine.records.parse_commands", pytest.fail)
     group.state_machine.apply(3, entry, staged)
     assert group.rows.reads == reads
 

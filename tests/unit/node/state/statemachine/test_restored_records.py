@@ -4,18 +4,18 @@ import pytest
 from support.record_group import Group
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LogEntry
-from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.statemachine.backup_commands import encode_backup_command
-from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.operations import (
+from ringhold.node.cluster.replication.applier import ApplierConfig
+from ringhold.node.state.statemachine.backup_commands import encode_backup_command
+from ringhold.node.state.statemachine.encoding import StoredRecord
+from ringhold.node.state.statemachine.operations import (
     KEEP_HISTORY,
     encode_delete,
     encode_operation,
     encode_restore,
     encode_set,
 )
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
 
 
 def prepare(group, floor, restore_id=bytes(16)):

@@ -7,9 +7,9 @@ import pytest
 from model import filters
 from support.planner_cases import Cases
 
-from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.slicing import WORK_PER_SLICE, finished
-from ringhold.node.reading.sieve import Sieve
+from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.slicing import WORK_PER_SLICE, finished
+from ringhold.node.state.reading.sieve import Sieve
 
 NO_NUMBER = {"$ne": None, "$not": {"$gte": {"$numberDecimal": "-Infinity"}}}
 OF_A_MODEL = {"$or": [{"a": {"$gt": {"$numberDecimal": "3"}}, "a.0": {"$exists": False}}, {"a": NO_NUMBER}]}

@@ -4,8 +4,8 @@ import random
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.reading.sparse_ranges import FAILURES_AHEAD_MAX, SparseRanges
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.reading.sparse_ranges import FAILURES_AHEAD_MAX, SparseRanges
+from ringhold.node.state.storage.engine import WriteBatch
 
 RANGES = [(b"%03d" % number, b"%03d" % (number + 3)) for number in range(10, 210, 10)]
 

@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.rows import DictEngine
 
-from ringhold.node.statemachine.staged import CACHED_KEYS_MAX, StagedBatch
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.statemachine.staged import CACHED_KEYS_MAX, StagedBatch
+from ringhold.node.state.storage.engine import WriteBatch
 
 
 def staged(content: dict[bytes, bytes]) -> tuple[StagedBatch, DictEngine]:

@@ -9,11 +9,11 @@ from support.ring_nodes import with_node
 from support.rows import DictEngine, apply
 
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.contract import UnknownCommand, load_state
-from ringhold.node.statemachine.encoding import decode_row, encode_content
-from ringhold.node.statemachine.records import record_bytes
-from ringhold.node.statemachine.staged import StagedBatch
-from ringhold.node.statemachine.topology import (
+from ringhold.node.state.statemachine.contract import UnknownCommand, load_state
+from ringhold.node.state.statemachine.encoding import decode_row, encode_content
+from ringhold.node.state.statemachine.records import record_bytes
+from ringhold.node.state.statemachine.staged import StagedBatch
+from ringhold.node.state.statemachine.topology import (
     TopologyOutcome,
     TopologyStateMachine,
     TopologyVerdict,
@@ -23,9 +23,9 @@ from ringhold.node.statemachine.topology import (
     load_topology,
     stage_initial_system_group,
 )
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import verify_checksum
-from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import verify_checksum
+from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.ring.changes import TopologyChange
 from ringhold.ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 

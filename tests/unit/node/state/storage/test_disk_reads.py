@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 from support.memory_engine import ColdDisk, MemoryEngine
 
-from ringhold.node.storage.cold_reads import ColdReadDetector
+from ringhold.node.state.storage.cold_reads import ColdReadDetector
 
 KEYS = [b"%d" % number for number in range(20)]
 

@@ -6,8 +6,8 @@ from random import Random
 import pytest
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.cache import CACHED_ROW_BYTES_MAX, CachedEngine, entry_bytes
-from ringhold.node.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.state.storage.cache import CACHED_ROW_BYTES_MAX, CachedEngine, entry_bytes
+from ringhold.node.state.storage.engine import EngineFailed, WriteBatch
 
 
 class CountingEngine(MemoryEngine):

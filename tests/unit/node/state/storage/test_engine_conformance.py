@@ -1,4 +1,4 @@
-"""The conformance suite: every engine fulfils the interface in node/storage/engine.py."""
+"""The conformance suite: every engine fulfils the interface in node/state/storage/engine.py."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -9,13 +9,13 @@ from random import Random
 import pytest
 from support.memory_engine import ColdDisk, MemoryEngine
 
-from ringhold.node.storage.cache import CachedEngine
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.prefetch_threads import THREADS
-from ringhold.node.storage.sequenced import SequencedEngine
-from ringhold.node.storage.synced_position import EnginePosition, PositionFile, write_position_file
+from ringhold.node.state.storage.cache import CachedEngine
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
+from ringhold.node.state.storage.prefetch_threads import THREADS
+from ringhold.node.state.storage.sequenced import SequencedEngine
+from ringhold.node.state.storage.synced_position import EnginePosition, PositionFile, write_position_file
 
 CACHED = "cached sqlite"
 SEQUENCED = {"sequenced sqlite": "sqlite", "sequenced rocksdb": "rocksdb"}

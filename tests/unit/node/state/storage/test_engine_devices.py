@@ -12,10 +12,10 @@ from support import engine_writer
 from support.engine_writer import ExpectedRows, all_rows, last_batch_number, small_engine
 from support.skips import skip_without
 
-from ringhold.node.datadir.directory import DataDirectory
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import Engine, EngineFull, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import Engine, EngineFull, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
 
 MIB = 1024 * 1024
 

@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.engine import EngineFailed, EngineFull, WriteBatch
+from ringhold.node.state.storage.engine import EngineFailed, EngineFull, WriteBatch
 
 
 def write(engine: MemoryEngine, *numbers: int) -> None:

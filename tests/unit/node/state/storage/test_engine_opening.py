@@ -9,11 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 from ringhold.node.config import NodeConfig
-from ringhold.node.datadir.directory import DataDirectory
 from ringhold.node.process.startup import open_storage
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import EngineFailed
-from ringhold.node.storage.opening import ENGINES, EngineUnavailable, open_engine
+from ringhold.node.state.datadir.directory import DataDirectory
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import EngineFailed
+from ringhold.node.state.storage.opening import ENGINES, EngineUnavailable, open_engine
 
 
 def test_unknown_engine(tmp_path: Path) -> None:
@@ -28,7 +28,7 @@ def test_a_node_with_sqlite_does_not_import_rocksdb(tmp_path: Path) -> None:
     """Where rocksdict is missing, such an import would skip the tests instead of failing them."""
     program = (
         "import pathlib, sys, ringhold.node.cli.root, ringhold.node.process.lifetime\n"
-        "from ringhold.node.storage.opening import open_engine\n"
+        "from ringhold.node.state.storage.opening import open_engine\n"
         "open_engine('sqlite', pathlib.Path(sys.argv[1])).close()\n"
         "print('rocksdict' in sys.modules)"
     )
@@ -42,7 +42,7 @@ def test_a_node_with_sqlite_does_not_import_rocksdb(tmp_path: Path) -> None:
 )
 def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without rocksdict the error names the extra to install, and an older Python if this one has no wheel."""
-    monkeypatch.setattr("ringhold.node.storage.opening.sys", SimpleNamespace(version_info=python))
+    monkeypatch.setattr("ringhold.node.state.storage.opening.sys", SimpleNamespace(version_info=python))
     monkeypatch.setitem(sys.modules, "rocksdict", None)
     with pytest.raises(EngineUnavailable, match=rf"`pip install '\.\[rocksdb\]'` in a clone of Ringhold{advice}$"):
         open_engine("rocksdb", tmp_path / "engine")

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 from support.file_search import find_secrets, secret
 
-from ringhold.node.storage.engine import Engine, PurgeFailed, WriteBatch
-from ringhold.node.storage.opening import ENGINES
-from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.engine import Engine, PurgeFailed, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
 
 pytestmark = pytest.mark.long
 
@@ -27,8 +27,8 @@ def opened(kind: str, path: Path) -> Engine:
         engine.allow_format(3)
         return engine
     pytest.importorskip("rocksdict")
-    from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-    from ringhold.node.storage.rocksdb.options import RocksdbConfig
+    from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
+    from ringhold.node.state.storage.rocksdb.options import RocksdbConfig
 
     return RocksdbEngine(path, RocksdbConfig(table_bytes=16 * 1024))  # so that a purge takes several steps
 

@@ -12,13 +12,13 @@ import rocksdict
 from support.nodes import wait_until
 from support.releases import RELEASE_0_1
 
-from ringhold.node.memory_budget import MemoryBudget
-from ringhold.node.storage.engine import EngineDamaged, EngineFailed, EngineFull, ViewClosed, WriteBatch
-from ringhold.node.storage.failure import StickyFailure
-from ringhold.node.storage.opening import open_engine
-from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb.errors import EngineCallGuard
-from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.base.memory_budget import MemoryBudget
+from ringhold.node.state.storage.engine import EngineDamaged, EngineFailed, EngineFull, ViewClosed, WriteBatch
+from ringhold.node.state.storage.failure import StickyFailure
+from ringhold.node.state.storage.opening import open_engine
+from ringhold.node.state.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.state.storage.rocksdb.errors import EngineCallGuard
+from ringhold.node.state.storage.rocksdb.options import MIB, RocksdbConfig
 
 
 def test_view_survives_flush_and_compaction(tmp_path: Path) -> None:
@@ -239,8 +239,8 @@ def test_limits_follow_the_budget(tmp_path, monkeypatch, budget_mib, descriptors
 
 OF_THE_RELEASE = """
 import pathlib, sys
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb import RocksdbEngine
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.rocksdb import RocksdbEngine
 engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
 print(engine.scan(b"", b"z", limit=9))
 engine.write(WriteBatch({b"b": b"release"}))

@@ -13,12 +13,12 @@ import pytest
 from sqlitedict import SqliteDict
 from support.engine_writer import log_restarts
 
-from ringhold.node.storage.directory_lock import FolderError
-from ringhold.node.storage.engine import EngineFailed, ViewClosed, WriteBatch
-from ringhold.node.storage.sqlite.connections import SqliteWriter
-from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.sqlite.settings import PAGE_BYTES, SqliteConfig
-from ringhold.node.storage.sqlite.tables import statements_of
+from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.engine import EngineFailed, ViewClosed, WriteBatch
+from ringhold.node.state.storage.sqlite.connections import SqliteWriter
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.sqlite.settings import PAGE_BYTES, SqliteConfig
+from ringhold.node.state.storage.sqlite.tables import statements_of
 
 KIB = 1024
 MIB = 1024 * KIB

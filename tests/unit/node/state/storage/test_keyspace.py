@@ -5,9 +5,9 @@ import doctest
 import pytest
 from support.stored_keys import GROUP_MAX
 
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
-from ringhold.node.storage.keyspace import Bounds, Kind
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.state.storage.keyspace import Bounds, Kind
 
 
 def test_doctests() -> None:

@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.engine import Row, WriteBatch
-from ringhold.node.storage.keyspace import Bounds
-from ringhold.node.storage.range_deletion import ROWS_PER_WRITE_MAX, delete_ranges
+from ringhold.node.state.storage.engine import Row, WriteBatch
+from ringhold.node.state.storage.keyspace import Bounds
+from ringhold.node.state.storage.range_deletion import ROWS_PER_WRITE_MAX, delete_ranges
 
 ROWS = 5_000
 

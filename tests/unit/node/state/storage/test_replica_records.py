@@ -4,9 +4,9 @@ from support.rows import DictEngine
 from support.stored_keys import GROUP_MAX
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, ReplicaRecord
-from ringhold.node.storage import keyspace
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.replica_records import (
+from ringhold.node.state.storage import keyspace
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.replica_records import (
     DAMAGED,
     GONE,
     HEALTHY,

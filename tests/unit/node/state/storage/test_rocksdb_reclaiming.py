@@ -9,13 +9,13 @@ from random import Random
 import pytest
 from support.nodes import wait_until
 
-from ringhold.node.runtime.clock import BootClock
-from ringhold.node.storage.engine import EngineDamaged, WriteBatch
-from ringhold.node.storage.keyspace import Kind, prefix
-from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb.garbage import Sampler
-from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
-from ringhold.node.storage.rocksdb.room import SPARE_BYTES, CompactionRoom
+from ringhold.node.base.runtime.clock import BootClock
+from ringhold.node.state.storage.engine import EngineDamaged, WriteBatch
+from ringhold.node.state.storage.keyspace import Kind, prefix
+from ringhold.node.state.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.state.storage.rocksdb.garbage import Sampler
+from ringhold.node.state.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.state.storage.rocksdb.room import SPARE_BYTES, CompactionRoom
 
 pytestmark = pytest.mark.long
 

@@ -8,10 +8,10 @@ from random import Random
 import pytest
 from support.table_files import ROWS, all_parts, ingest, stored_rows
 
-from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.checksums import add_checksum
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
 
 KEYS = [row_key(1, b"%06d" % number) for number in range(8_000)]
 TABLES = 20

@@ -14,15 +14,15 @@ from support.devices import leave_free, small_disk
 from support.nodes import wait_until
 from support.table_files import ROWS, all_parts, ingest, next_part, next_table, random_rows, stored_rows
 
-from ringhold.node.snapshots.progress import HELD_S
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import row_key
-from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
-from ringhold.node.storage.rocksdb.gaps import SCANS_PER_SEARCH
-from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
-from ringhold.node.storage.rocksdb.table_writer import PART_BYTES_MAX
-from ringhold.node.storage.rocksdb.tables import CHECKPOINTS, TRANSFERS
-from ringhold.node.storage.tables import TableFailed
+from ringhold.node.cluster.snapshots.progress import HELD_S
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.keyspace import row_key
+from ringhold.node.state.storage.rocksdb.engine import FILES, RocksdbEngine
+from ringhold.node.state.storage.rocksdb.gaps import SCANS_PER_SEARCH
+from ringhold.node.state.storage.rocksdb.options import MIB, RocksdbConfig
+from ringhold.node.state.storage.rocksdb.table_writer import PART_BYTES_MAX
+from ringhold.node.state.storage.rocksdb.tables import CHECKPOINTS, TRANSFERS
+from ringhold.node.state.storage.tables import TableFailed
 
 pytestmark = pytest.mark.long
 
@@ -153,7 +153,7 @@ def test_a_killed_child_fails_only_its_table(source, tmp_path):
 KILLED_NODE = """
 import asyncio, pathlib, sys
 from support.table_files import ROWS, next_part
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
 engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
 asyncio.run(engine.tables.begin_import(ROWS.start).append(bytes(3_000_000)))
 export = engine.tables.begin_export(*ROWS)
@@ -170,7 +170,7 @@ def test_a_killed_node_leaves_no_child_and_no_file(source, tmp_path):
     folder = tmp_path / "source"
     command = [sys.executable, "-c", KILLED_NODE, folder]
     with subprocess.Popen(
-        command, cwd=Path(__file__).parents[2], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        command, cwd=Path(__file__).parents[4], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as node:
         errors = os.open(f"/proc/{int(node.stdout.readline())}/fd/2", os.O_RDONLY)
         node.kill()

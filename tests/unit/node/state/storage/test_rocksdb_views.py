@@ -6,12 +6,12 @@ from random import Random
 
 import pytest
 
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.rocksdb import gaps, views
-from ringhold.node.storage.rocksdb import options as rocksdb_options
-from ringhold.node.storage.rocksdb.engine import RocksdbEngine
-from ringhold.node.storage.rocksdb.options import RocksdbConfig
-from ringhold.node.storage.rocksdb.views import BOUND_BYTES, SKIPPED_MAX
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.rocksdb import gaps, views
+from ringhold.node.state.storage.rocksdb import options as rocksdb_options
+from ringhold.node.state.storage.rocksdb.engine import RocksdbEngine
+from ringhold.node.state.storage.rocksdb.options import RocksdbConfig
+from ringhold.node.state.storage.rocksdb.views import BOUND_BYTES, SKIPPED_MAX
 
 OWN = [(b"m%d" % number, b"v") for number in range(3)]
 TOMBSTONES = 2_000

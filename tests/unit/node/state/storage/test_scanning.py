@@ -2,8 +2,8 @@
 
 from support.memory_engine import MemoryEngine
 
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.scanning import ROWS_PER_SCAN, scan_all
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.scanning import ROWS_PER_SCAN, scan_all
 
 
 def test_every_row_is_returned_once_in_order() -> None:

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.sqlite import tables
-from ringhold.node.storage.sqlite.engine import SqliteEngine
-from ringhold.node.storage.sqlite.settings import configure
+from ringhold.node.state.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.state.storage.sqlite import tables
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.sqlite.settings import configure
 
 OTHER_DEFAULTS = "page_size=16384 synchronous=0 secure_delete=1 mmap_size=1000000 wal_autocheckpoint=9"
 EXPECTED = {

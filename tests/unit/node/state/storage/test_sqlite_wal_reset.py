@@ -9,8 +9,8 @@ from pathlib import Path
 
 from support.engine_writer import all_rows, log_restarts
 
-from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage.engine import WriteBatch
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
 
 FCNTL_FILE_POINTER = 7
 Methods = ctypes.c_void_p * 19

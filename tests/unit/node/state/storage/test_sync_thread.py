@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from ringhold.node.storage.engine import EngineFailed, EngineFull
-from ringhold.node.storage.failure import StickyFailure
-from ringhold.node.storage.sync_thread import SyncThread
+from ringhold.node.state.storage.engine import EngineFailed, EngineFull
+from ringhold.node.state.storage.failure import StickyFailure
+from ringhold.node.state.storage.sync_thread import SyncThread
 
 
 async def test_a_hanging_sync_does_not_hold_its_caller() -> None:

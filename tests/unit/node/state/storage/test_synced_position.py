@@ -13,11 +13,11 @@ from support.memory_engine import MemoryEngine
 from support.memory_position_store import MemoryPositionStore
 from support.virtual_time import run_ready_tasks, virtual_time
 
-from ringhold.node.datadir.verification import find_engine_loss
-from ringhold.node.storage.checksums import Damaged, add_checksum
-from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine, load_position
-from ringhold.node.storage.synced_position import (
+from ringhold.node.state.datadir.verification import find_engine_loss
+from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.node.state.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.state.storage.sequenced import POSITION_KEY, SequencedEngine, load_position
+from ringhold.node.state.storage.synced_position import (
     POSITION_FILE,
     SLOT_BYTES,
     SLOT_DISTANCE,

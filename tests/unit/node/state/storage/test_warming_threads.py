@@ -6,12 +6,12 @@ from contextlib import closing
 
 import pytest
 
-from ringhold.node.storage import prefetch_threads
-from ringhold.node.storage.engine import EngineFailed, WriteBatch
-from ringhold.node.storage.opening import ENGINES, open_engine
-from ringhold.node.storage.prefetch_threads import THREADS, PrefetchThreads
-from ringhold.node.storage.sqlite.connections import SqliteReader
-from ringhold.node.storage.sqlite.engine import SqliteEngine
+from ringhold.node.state.storage import prefetch_threads
+from ringhold.node.state.storage.engine import EngineFailed, WriteBatch
+from ringhold.node.state.storage.opening import ENGINES, open_engine
+from ringhold.node.state.storage.prefetch_threads import THREADS, PrefetchThreads
+from ringhold.node.state.storage.sqlite.connections import SqliteReader
+from ringhold.node.state.storage.sqlite.engine import SqliteEngine
 
 KEYS = [b"%d" % number for number in range(4 * THREADS)]
 

@@ -2,9 +2,9 @@
 
 from dataclasses import asdict
 
-from ..bench.measurement import PERCENTILES, BenchPace, BenchResult
-from ..bench.workloads import BenchRecords, Workload
-from ..output import OutputView, Unwrapped, borderless_table, size_text, stacked, styled, tab_separated
+from ...views.output import OutputView, Unwrapped, borderless_table, size_text, stacked, styled, tab_separated
+from .measurement import PERCENTILES, BenchPace, BenchResult
+from .workloads import BenchRecords, Workload
 
 CPU_SHARE_MAX = 0.8
 """If the command itself uses more of a core, it may be what limits the result."""

@@ -1,0 +1,1 @@
+"""The calls of collections, for asyncio. `make client` writes _blocking/ from them. Start at collection.py."""
