@@ -12,12 +12,12 @@ from typing import TypeAlias
 
 from rich.console import Console
 
-from . import failover
-from .errors import BenchmarkFailed, InvalidRun
-from .machine import describe_machine
-from .plan import FULL_PACE, Plan, Progress, clone, quick
-from .report import Report, progress_printer, wide_console
-from .rounds import Pace
+from .availability import failover
+from .harness.errors import BenchmarkFailed, InvalidRun
+from .harness.machine import describe_machine
+from .harness.plan import FULL_PACE, Plan, Progress, clone, quick
+from .harness.report import Report, progress_printer, wide_console
+from .harness.rounds import Pace
 from .versus import comparison, gateway, lookups, request_ids, scaling, transactions
 from .versus.records import PER_CITY
 

@@ -19,16 +19,17 @@ from typing import NamedTuple, TypeAlias
 
 from ringhold.api.limits import MIB
 
-from . import backups, memory, overload
 from .__main__ import RESULTS, run_and_publish
-from .errors import BenchmarkFailed
-from .figures import Measure, Row, Run, cpu, p50, p99, rate
-from .machine import describe_machine
-from .plan import Plan
-from .report import Report, wide_console
-from .rounds import Pace
-from .systems import ENGINES, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
-from .tables import rounded, table
+from .harness.errors import BenchmarkFailed
+from .harness.figures import Measure, Row, Run, cpu, p50, p99, rate
+from .harness.machine import describe_machine
+from .harness.plan import Plan
+from .harness.report import Report, wide_console
+from .harness.rounds import Pace
+from .harness.tables import rounded, table
+from .jobs import backups
+from .stress import memory, overload
+from .systems.names import ENGINES, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
 from .versus import gateway, lookups, request_ids, scaling
 from .versus.comparison import CLIENT_ROWS
 from .versus.plain_calls import REPEATED

@@ -21,7 +21,7 @@ from typing import Any, Self
 from rich.console import Console
 from rich.text import Text
 
-from benchmarks.servers import free_ports
+from benchmarks.systems.servers import free_ports
 from ringhold import Client
 from ringhold.api.client import Set
 from ringhold.api.errors import RingholdError

@@ -23,10 +23,10 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from benchmarks.figures import percentiles
-from benchmarks.plots import can_plot, plot_timeline
-from benchmarks.servers import free_ports
-from benchmarks.timeline import ClusterSample, Mark, Phase, Sample, Timeline
+from benchmarks.availability.plots import can_plot, plot_timeline
+from benchmarks.availability.timeline import ClusterSample, Mark, Phase, Sample, Timeline
+from benchmarks.harness.figures import percentiles
+from benchmarks.systems.servers import free_ports
 from ringhold import AsyncClient, RingholdError, Set
 from ringhold.api.views.errors import CommandFailed
 from ringhold.node.base.runtime.signals import stop_signals

@@ -21,13 +21,13 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.core.wire.channels import open_async_channel
 
-from .bodies import VALUE, keys_by_leader, set_request
-from .errors import BenchmarkFailed
-from .figures import Durations, Figure
-from .plan import Plan, Progress
-from .report import Report
-from .servers import Cluster
-from .settling import Gateway
+from ..harness.bodies import VALUE, keys_by_leader, set_request
+from ..harness.errors import BenchmarkFailed
+from ..harness.figures import Durations, Figure
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..systems.servers import Cluster
+from ..systems.settling import Gateway
 
 KEYS_PER_NODE = 4
 KEYS_APART = 1_000

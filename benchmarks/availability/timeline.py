@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
-from .figures import percentiles
+from ..harness.figures import percentiles
 
 SLICE_S = 0.5
 

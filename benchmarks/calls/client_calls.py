@@ -16,7 +16,7 @@ from ringhold.api.client._transport.probes import SocketProber
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.ring.topology import FEATURE_LEVEL
 
-from .bodies import VALUE, key_of
+from ..harness.bodies import VALUE, key_of
 
 ADDRESSES = ("127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3")
 PARTITIONS = 64

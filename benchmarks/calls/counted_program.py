@@ -1,4 +1,4 @@
-"""The operations whose Python calls benchmarks/python_calls.py counts, on a cluster in this process."""
+"""The operations whose Python calls benchmarks/calls/python_calls.py counts, on a cluster in this process."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -14,7 +14,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.base.runtime.clock import LoopClock
 from ringhold.ring.access import AccessRules, Grant, Right, Role, User
 
-from .bodies import (
+from ..harness.bodies import (
     DOCUMENT,
     DOCUMENT_FILTER,
     DOCUMENT_PREFIX,
@@ -27,7 +27,7 @@ from .bodies import (
     query_request,
     set_request,
 )
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
 from .in_process import InProcessCluster, NodeServer
 
 KEYS_PER_NODE = 7

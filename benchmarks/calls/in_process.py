@@ -2,7 +2,7 @@
 
 gRPC's threads and sockets are absent, but frames and heartbeats are serialised and parsed as on a real network, and
 client requests arrive as bytes. Only `MemoryTransport` and `MemorySession` replace the nodes' connections. Time is
-virtual (benchmarks/virtual_loop.py).
+virtual (benchmarks/calls/virtual_loop.py).
 """
 
 import asyncio
@@ -65,9 +65,9 @@ from ringhold.ring.hashing import partition_of
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import NO_ACCESS_RULES, Topology, group_of_partition
 
-from .bodies import key_of, path_of
-from .errors import BenchmarkFailed
-from .servers import NODES
+from ..harness.bodies import key_of, path_of
+from ..harness.errors import BenchmarkFailed
+from ..systems.servers import NODES
 from .virtual_loop import THREAD_S
 
 MEMORY = "memory"

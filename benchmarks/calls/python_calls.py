@@ -1,4 +1,4 @@
-"""`python -m benchmarks.python_calls`: counts the Python functions that run for one operation on all three nodes.
+"""`python -m benchmarks.calls.python_calls`: counts the Python functions that run for one operation on all three nodes.
 
 Every call costs a fraction of a microsecond, so their number shows how direct the path of a request is. The figures
 depend neither on the machine nor on its load. C functions are not counted.
@@ -95,7 +95,7 @@ def own_calls(calls: Mapping[CodeType, float]) -> float:
 
 def main(arguments: Sequence[str] | None = None) -> None:
     """Print the calls for each operation, and the functions that are called most."""
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.python_calls", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.calls.python_calls", description=__doc__)
     parser.add_argument("operations", nargs="*", default=DEFAULT_OPERATIONS, help=f"of {', '.join(OPERATIONS)}")
     parser.add_argument("--functions", type=int, default=0, metavar="N", help="also list the N functions called most")
     parser.add_argument("--engine", choices=(MEMORY, "sqlite", "rocksdb"), default=MEMORY)

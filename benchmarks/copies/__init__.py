@@ -1,1 +1,1 @@
-"""Copies of replicas at size: the drill, and the benchmark of their speed."""
+"""Measures large data sets: the drill, scrubs and index builds, and disk usage."""

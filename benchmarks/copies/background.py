@@ -17,10 +17,10 @@ from ringhold import AsyncClient
 from ringhold.api.limits import MIB
 
 from ..__main__ import positive
-from ..errors import BenchmarkFailed
-from ..plan import Progress
-from ..report import progress_printer, wide_console
-from ..servers import UNSCRUBBED, Cluster
+from ..harness.errors import BenchmarkFailed
+from ..harness.plan import Progress
+from ..harness.report import progress_printer, wide_console
+from ..systems.servers import UNSCRUBBED, Cluster
 from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder
 from .ledger import Ledger
 from .records import PREFIX, Dataset

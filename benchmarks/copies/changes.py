@@ -6,7 +6,7 @@ import shutil
 from ringhold import AsyncClient, RingholdError
 from ringhold.ring.topology import HEAL_AFTER_S_DEFAULT
 
-from ..servers import NODES, POLL_S, Cluster, Server
+from ..systems.servers import NODES, POLL_S, Cluster, Server
 
 LOST = 0
 """The node that was loaded. Without it, every record that is verified has been copied."""

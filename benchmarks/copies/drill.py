@@ -21,12 +21,12 @@ from ringhold import AsyncClient, RingholdError
 from ringhold.api.limits import MIB
 
 from ..__main__ import positive
-from ..errors import BenchmarkFailed
-from ..machine import describe_machine
-from ..plan import Progress
-from ..report import progress_printer, wide_console
-from ..servers import Cluster, disk_bytes_of
-from ..steady_load import Latencies, frequent_failures
+from ..harness.errors import BenchmarkFailed
+from ..harness.machine import describe_machine
+from ..harness.plan import Progress
+from ..harness.report import progress_printer, wide_console
+from ..harness.steady_load import Latencies, frequent_failures
+from ..systems.servers import Cluster, disk_bytes_of
 from .background import JOBS, costs_of
 from .changes import Changes, name_of
 from .folders import PROGRESS_S, add_folder_option, cluster_in, copy_folder, delete_data, loaded_folder, new_run_folder

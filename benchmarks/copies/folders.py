@@ -13,9 +13,9 @@ from ringhold.api.client.operations import Set
 from ringhold.api.limits import MIB
 
 from ..__main__ import RESULTS
-from ..plan import Progress
-from ..servers import Cluster
-from ..steady_load import write_all
+from ..harness.plan import Progress
+from ..harness.steady_load import write_all
+from ..systems.servers import Cluster
 from .records import PREFIX, Dataset, key_of
 
 MEMORY_BYTES = 512 * MIB

@@ -6,7 +6,7 @@ from typing import Any
 
 from ringhold import Match, Record
 
-from ..errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
 from .records import FIELDS, Dataset, is_deleted, key_of, number_of
 
 

@@ -8,7 +8,7 @@ from math import inf
 
 from ringhold.ring.topology import SYSTEM_GROUP
 
-from ..servers import Server
+from ..systems.servers import Server
 
 
 @dataclass(slots=True)

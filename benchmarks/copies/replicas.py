@@ -11,8 +11,8 @@ from ringhold.api.client._core import wire
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.core.wire.channels import open_channel
 
-from ..errors import BenchmarkFailed
-from ..servers import POLL_S
+from ..harness.errors import BenchmarkFailed
+from ..systems.servers import POLL_S
 
 
 class LocalReplicas:

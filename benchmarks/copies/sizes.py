@@ -15,9 +15,9 @@ from ringhold import AsyncClient
 from ringhold.api.limits import MIB
 
 from ..__main__ import positive
-from ..errors import BenchmarkFailed
-from ..servers import UNSCRUBBED, Server, disk_bytes_of
-from ..steady_load import UNCOALESCED, SteadyLoad
+from ..harness.errors import BenchmarkFailed
+from ..harness.steady_load import UNCOALESCED, SteadyLoad
+from ..systems.servers import UNSCRUBBED, Server, disk_bytes_of
 from .changes import name_of
 from .folders import add_folder_option, cluster_in, copy_folder, loaded_folder
 from .ledger import Ledger

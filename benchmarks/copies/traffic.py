@@ -2,8 +2,8 @@
 
 from ringhold import AsyncClient
 
-from ..errors import BenchmarkFailed
-from ..steady_load import SteadyLoad
+from ..harness.errors import BenchmarkFailed
+from ..harness.steady_load import SteadyLoad
 from .ledger import Ledger
 from .records import PER_CUSTOMER, PREFIX, customer_of, is_deleted, key_of, number_of
 

@@ -15,10 +15,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ..systems.etcd import varint
+from ..systems.servers import Server
 from .errors import BenchmarkFailed, InvalidRun
-from .etcd import varint
 from .figures import Run, percentiles
-from .servers import Server
 
 CALLS_PER_CONNECTION = 32
 SAMPLE_INTERVAL_S = 0.02

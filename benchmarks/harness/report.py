@@ -12,9 +12,9 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
+from ..systems.names import BASELINE_SUFFIX, PEERS
 from .figures import Durations, Figure, Measure, Row, cpu, p50, p99, p999, rate
 from .plan import Progress
-from .systems import BASELINE_SUFFIX, PEERS
 
 MEASURES: Mapping[str, Measure] = {
     "operations_per_s": rate,

@@ -15,12 +15,12 @@ from pathlib import Path
 from ringhold import AsyncClient, Client, Delete, Set
 from ringhold.api.limits import KIB, MIB
 
-from .__main__ import RESULTS
-from .bodies import VALUE, key_of
-from .errors import BenchmarkFailed
-from .servers import Cluster
-from .steady_load import Latencies, SteadyLoad
-from .tables import rounded, table
+from ..__main__ import RESULTS
+from ..harness.bodies import VALUE, key_of
+from ..harness.errors import BenchmarkFailed
+from ..harness.steady_load import Latencies, SteadyLoad
+from ..harness.tables import rounded, table
+from ..systems.servers import Cluster
 
 ENGINE = "rocksdb"
 RECORDS = 200_000

@@ -1,4 +1,4 @@
-"""Times bulk jobs on three nodes, side by side with another release: `python -m benchmarks.bulk_jobs --help`.
+"""Times bulk jobs on three nodes, side by side with another release: `python -m benchmarks.jobs.bulk_jobs --help`.
 
 Each engine and release gets a new cluster, which runs the rows of `JOBS` in their order. The client is always this one.
 """
@@ -23,12 +23,12 @@ from typing import NamedTuple
 
 from ringhold import AsyncClient, Set
 
-from .bodies import VALUE, key_of
-from .errors import BenchmarkFailed
-from .servers import POLL_S, UNSCRUBBED, Cluster, samples_of
-from .steady_load import UNCOALESCED, Latencies, SteadyLoad, write_all
+from ..harness.bodies import VALUE, key_of
+from ..harness.errors import BenchmarkFailed
+from ..harness.steady_load import UNCOALESCED, Latencies, SteadyLoad, write_all
+from ..systems.servers import POLL_S, UNSCRUBBED, Cluster, samples_of
 
-REPOSITORY = Path(__file__).resolve().parents[1]
+REPOSITORY = Path(__file__).resolve().parents[2]
 ENGINES = ("sqlite", "rocksdb")
 PREFIX = "item/"
 BATCH_RECORDS = 2_000
@@ -210,7 +210,7 @@ def row_of(job: str, engine: str, releases: Sequence[Figures]) -> str:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="benchmarks.bulk_jobs", description=__doc__)
+    parser = argparse.ArgumentParser(prog="benchmarks.jobs.bulk_jobs", description=__doc__)
     parser.add_argument("--jobs", nargs="+", choices=list(JOBS), default=list(JOBS))
     parser.add_argument("--engines", nargs="+", choices=ENGINES, default=ENGINES)
     parser.add_argument("--records", type=int, default=50_000, help="default: %(default)s")

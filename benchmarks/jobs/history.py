@@ -19,12 +19,12 @@ from typing import NamedTuple
 from ringhold import AsyncClient, ChangeHistory, Client, Set
 from ringhold.api.limits import KIB, MIB
 
-from .bodies import VALUE, key_of
-from .errors import BenchmarkFailed
-from .servers import UNSCRUBBED, Cluster
-from .steady_load import UNCOALESCED, Latencies, SteadyLoad, write_all
+from ..harness.bodies import VALUE, key_of
+from ..harness.errors import BenchmarkFailed
+from ..harness.steady_load import UNCOALESCED, Latencies, SteadyLoad, write_all
+from ..systems.servers import UNSCRUBBED, Cluster
 
-RESULTS = Path(__file__).with_name("results")
+RESULTS = Path(__file__).parents[1] / "results"
 RECORDS = 10_000
 BATCH = 1_000
 PARTITIONS = 16
@@ -130,7 +130,7 @@ async def measure(cluster: Cluster, changes: int, seconds: float, writes_per_s: 
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.history", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.jobs.history", description=__doc__)
     parser.add_argument("--changes", type=int, default=1_000_000, help="what the consumer misses (default: a million)")
     parser.add_argument("--engine", default="sqlite", help="the nodes' storage engine (default: sqlite)")
     parser.add_argument("--seconds", type=float, default=10.0, help="duration of each load of Sets (default: 10)")

@@ -19,7 +19,7 @@ from ringhold.core.language.indexes.index_definitions import DEFINITIONS_PER_KEY
 from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.node.state.statemachine.branches import NAMED_BYTES_MAX
 
-from .servers import WITHOUT_PROXIES
+from ..systems.servers import WITHOUT_PROXIES
 
 LIMITS = Limits()
 PREFIX = "heavy/"

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.large_queries`: how queries of different sizes share a cluster (P13).
+"""`python -m benchmarks.stress.large_queries`: how queries of different sizes share a cluster (P13).
 
 It has three parts, each on one node and on three:
 
@@ -30,10 +30,10 @@ from typing import Any, TypeAlias
 from ringhold.api.client import AsyncClient, Client, Set
 from ringhold.api.errors import RingholdError
 
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
+from ..systems.servers import UNSCRUBBED, Cluster, free_ports
 from .overload import Sample
 from .overload_callers import OK
-from .servers import UNSCRUBBED, Cluster, free_ports
 
 ORDERS = 19_000
 CUSTOMERS = 190
@@ -385,7 +385,7 @@ async def measure(clusters: Mapping[str, Cluster], options: argparse.Namespace) 
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.large_queries", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.stress.large_queries", description=__doc__)
     parser.add_argument("--baseline", nargs="+", type=Path, default=[], help="clones of releases to compare with")
     parser.add_argument("--keep", type=Path, help="a directory that keeps the clusters' data for the next run")
     parser.add_argument("--nodes", nargs="+", type=int, default=[1, 3])

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.memory`: the peak memory of nodes under the heaviest legal loads, against their budget.
+"""`python -m benchmarks.stress.memory`: the peak memory of nodes under the heaviest legal loads, against their budget.
 
 Three nodes get one load after the other, without a restart, so that fragmentation adds up. The callers use plain gRPC
 and repeat a refused call after 0.1 s. The peak is the kernel's own record (VmHWM). Fails if it exceeds the budget.
@@ -30,12 +30,12 @@ from ringhold.core.wire.channels import open_async_channel, raise_if_cancelled
 from ringhold.core.wire.status import from_rpc_error
 from ringhold.node.base.runtime.descriptors import limit_descriptors
 
-from .bodies import path_of, query_request
-from .errors import BenchmarkFailed
-from .servers import Cluster, Server, samples_of
+from ..harness.bodies import path_of, query_request
+from ..harness.errors import BenchmarkFailed
+from ..systems.servers import Cluster, Server, samples_of
 from .unfinished import HTTP2_BEGINNING, leave_unfinished
 
-RESULTS = Path(__file__).with_name("results")
+RESULTS = Path(__file__).parents[1] / "results"
 CALLERS = 512
 CONNECTIONS = 4
 RECORDS = 192
@@ -269,7 +269,7 @@ def highest_peak_bytes(engine: str, budget_mib: int, seconds: float, only: str =
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.memory", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.stress.memory", description=__doc__)
     parser.add_argument("--engine", default="sqlite", help="the nodes' storage engine (default: sqlite)")
     parser.add_argument("--budget-mib", type=int, default=512, help="memory_bytes of each node (default: 512)")
     parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: 5)")

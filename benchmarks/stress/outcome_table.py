@@ -1,4 +1,4 @@
-"""Fills one partition's table of outcomes with a hot key, at full size: `python -m benchmarks.outcome_table ENGINE`.
+"""Fills one partition's outcome table with a hot key: `python -m benchmarks.stress.outcome_table ENGINE`.
 
 A replica's state machine applies increments with request IDs to a real engine with the default memory budget. Log time
 is virtual, so the rate of the writes does not depend on this machine. There is no Raft log and no network. Afterwards

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.overload`: what three nodes on one core do with 3 and 10 times their capacity (P13).
+"""`python -m benchmarks.stress.overload`: what three nodes on one core do with 3 and 10 times their capacity (P13).
 
 The load is an open loop: requests start on a schedule, whatever became of earlier ones. The cluster has a user, so that
 a lapse of the lease on access rules would show as an error. docs/operate/performance.md has the figures.
@@ -23,7 +23,8 @@ from typing import NamedTuple
 
 from ringhold.api.client import AsyncClient, Client, Set
 
-from .bodies import DOCUMENT, DOCUMENT_FILTER, DOCUMENT_PREFIX, key_of
+from ..harness.bodies import DOCUMENT, DOCUMENT_FILTER, DOCUMENT_PREFIX, key_of
+from ..systems.servers import Cluster
 from .overload_callers import (
     BATCH_SETS,
     CALLERS,
@@ -38,7 +39,6 @@ from .overload_callers import (
     Send,
     batch_of,
 )
-from .servers import Cluster
 
 CAPACITY_CALLERS = 48
 CAPACITY_S = 3.0
@@ -286,7 +286,7 @@ def busy_core() -> Iterator[None]:
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.overload", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.stress.overload", description=__doc__)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=WORKLOADS)
     parser.add_argument("--callers", nargs="+", choices=CALLERS, default=list(CALLERS))
     parser.add_argument("--factors", nargs="+", type=float, default=FACTORS, help="multiples of the capacity")

@@ -1,4 +1,4 @@
-"""The requests of benchmarks/overload.py, and the callers that send them: plain gRPC and both clients."""
+"""The requests of benchmarks/stress/overload.py, and the callers that send them: plain gRPC and both clients."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.wire.channels import open_async_channel
 from ringhold.core.wire.status import from_rpc_error
 
-from .bodies import DOCUMENT_FILTER, DOCUMENT_PREFIX, path_of, query_request
+from ..harness.bodies import DOCUMENT_FILTER, DOCUMENT_PREFIX, path_of, query_request
 
 OK = "OK"
 OVERLOADED = "OVERLOADED"

@@ -1,4 +1,4 @@
-"""`python -m benchmarks.stalls`: for how long the heaviest legal requests hold the event loop of a node (P8, P12).
+"""`python -m benchmarks.stress.stalls`: how long the heaviest legal requests hold a node's event loop (P8, P12).
 
 Three nodes get each operation on each shape of records (heavy_requests.py), from one caller and from ten at once, each
 with records of its own. Fails if a callback takes more than 50 ms of CPU time (100 ms during a transaction), or if a
@@ -21,11 +21,11 @@ from typing import NamedTuple
 
 from ringhold import Client
 
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
+from ..systems.servers import Cluster, samples_of
 from .heavy_requests import LAST_OPERATION, PREFIX, SHAPES, TIMEOUT_S, Caller, Shape
-from .servers import Cluster, samples_of
 
-RESULTS = Path(__file__).with_name("results")
+RESULTS = Path(__file__).parents[1] / "results"
 TIMED_NODE = Path(__file__).with_name("timed_node.py")
 CALLBACK_MS_MAX = 50
 TRANSACTION_MS_MAX = 100
@@ -183,7 +183,7 @@ def wait_for_leaders(cluster: TimedCluster) -> None:
 
 
 def main(arguments: Sequence[str]) -> int:
-    parser = argparse.ArgumentParser(prog="python -m benchmarks.stalls", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m benchmarks.stress.stalls", description=__doc__)
     parser.add_argument("--engine", default="sqlite", help="the nodes' storage engine (default: sqlite)")
     parser.add_argument("--callers", type=int, action="append", help="may be repeated (default: 1 and 10)")
     parser.add_argument("--shapes", default="", metavar="REGEX", help="run only the shapes with such a name")

@@ -14,8 +14,8 @@ import grpc
 
 from ringhold.core.wire.channels import open_channel
 
-from .bodies import VALUE
-from .errors import BenchmarkFailed
+from ..harness.bodies import VALUE
+from ..harness.errors import BenchmarkFailed
 from .servers import HOST, NODES, WITHOUT_PROXIES, Server, Servers, free_ports
 
 SERVICE = "etcdserverpb.KV"

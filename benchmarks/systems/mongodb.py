@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
 from .servers import HOST, NODES, READY_TIMEOUT_S, Servers
 
 REPLICA_SET = "bench"

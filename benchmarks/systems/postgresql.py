@@ -13,9 +13,9 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
+from ..versus.postgresql_drivers import USER, connection_options
 from .servers import HOST, NODES, READY_TIMEOUT_S, Server, Servers
-from .versus.postgresql_drivers import USER, connection_options
 
 SETTINGS = {
     "listen_addresses": HOST,

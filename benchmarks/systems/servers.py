@@ -24,7 +24,7 @@ from prometheus_client.samples import Sample
 
 from ringhold.node.state.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
 
 NODES = 3
 HOST = "127.0.0.1"

@@ -7,10 +7,10 @@ import grpc
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc
 from ringhold.core.wire.channels import open_channel
 
-from .bodies import (
+from ..harness.bodies import (
     leaders_of,
 )
-from .errors import BenchmarkFailed
+from ..harness.errors import BenchmarkFailed
 
 RPC_TIMEOUT_S = 30.0
 SETTLE_TIMEOUT_S = 60.0

@@ -8,9 +8,9 @@ import grpc
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 
-from ..errors import InvalidRun
-from ..figures import Run, percentiles
-from ..ghz import ID_HEADER
+from ..harness.errors import InvalidRun
+from ..harness.figures import Run, percentiles
+from ..harness.ghz import ID_HEADER
 from .contestants import Contestant
 from .drivers import TIMEOUT_S
 from .plain_calls import channel_to

@@ -10,13 +10,13 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
-from .. import etcd, mongodb, postgresql
-from ..errors import BenchmarkFailed
-from ..figures import Figure, Row, Run, rate
-from ..plan import Plan, Progress
-from ..report import Report
-from ..rounds import Comparison
-from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, name_of
+from ..harness.errors import BenchmarkFailed
+from ..harness.figures import Figure, Row, Run, rate
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..harness.rounds import Comparison
+from ..systems import etcd, mongodb, postgresql
+from ..systems.names import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, name_of
 from .contestants import (
     ClientCase,
     Contestant,

@@ -20,16 +20,16 @@ from typing import Any
 from ringhold import Client, Grant, Right, Role
 from ringhold.node.base.tls.creation import CertificateAuthority, create_authority
 
-from ..errors import BenchmarkFailed
-from ..etcd import EtcdServers
-from ..figures import Percentiles, Row, Run
-from ..mongodb import MongoDbServers
-from ..plan import Progress
-from ..postgresql import PostgreSqlServers
-from ..rounds import Comparison, Pace, in_turns, run_case
-from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
-from ..settling import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
-from ..systems import turn_of
+from ..harness.errors import BenchmarkFailed
+from ..harness.figures import Percentiles, Row, Run
+from ..harness.plan import Progress
+from ..harness.rounds import Comparison, Pace, in_turns, run_case
+from ..systems.etcd import EtcdServers
+from ..systems.mongodb import MongoDbServers
+from ..systems.names import turn_of
+from ..systems.postgresql import PostgreSqlServers
+from ..systems.servers import NODES, Cluster, Servers, create_package_folder, free_ports
+from ..systems.settling import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from .drivers import DRIVERS, Access
 from .program import Task
 

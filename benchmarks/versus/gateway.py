@@ -9,15 +9,15 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from .. import etcd
-from ..figures import Figure, Measure, Row, cpu, p50, rate
-from ..ghz import require_ghz
-from ..plan import Plan, Progress
-from ..report import Report
-from ..rounds import Comparison, Pace
-from ..servers import UNSCRUBBED
-from ..systems import BASELINE_SUFFIX, ETCD, name_of
-from ..tables import ratio_with_spread, rounded, table
+from ..harness.figures import Figure, Measure, Row, cpu, p50, rate
+from ..harness.ghz import require_ghz
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..harness.rounds import Comparison, Pace
+from ..harness.tables import ratio_with_spread, rounded, table
+from ..systems import etcd
+from ..systems.names import BASELINE_SUFFIX, ETCD, name_of
+from ..systems.servers import UNSCRUBBED
 from . import plain_calls
 from .contestants import Contestant, measure_in_turns, start_etcd, start_ringhold, start_secured
 from .plain_calls import ENGINE_CALLS, ETCD_CALLS, KV_CALLS, Call, PlainCase

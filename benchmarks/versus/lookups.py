@@ -4,10 +4,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from ..plan import Plan, Progress
-from ..report import Report
-from ..rounds import Comparison
-from ..systems import ETCD, MONGODB
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..harness.rounds import Comparison
+from ..systems.names import ETCD, MONGODB
 from .comparison import figures_against, start_loaded_stores, starters
 from .contestants import ClientCase, Contestant, measure_in_turns
 from .program import LOADERS, Task

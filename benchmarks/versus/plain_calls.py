@@ -12,12 +12,13 @@ from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.wire.channels import open_channel
 
-from .. import etcd, ghz
-from ..bodies import VALUE, key_of
-from ..errors import BenchmarkFailed, InvalidRun
-from ..figures import Run
-from ..report import Report
-from ..rounds import WARM_UP_S
+from ..harness import ghz
+from ..harness.bodies import VALUE, key_of
+from ..harness.errors import BenchmarkFailed, InvalidRun
+from ..harness.figures import Run
+from ..harness.report import Report
+from ..harness.rounds import WARM_UP_S
+from ..systems import etcd
 from .contestants import ROOT, Contestant
 from .drivers import TIMEOUT_S
 from .program import LOAD_BATCH
@@ -30,7 +31,7 @@ REPEATED = "Repeated in round"
 PROTOS = {
     "api.DistributedStorageEngine": ROOT / "api/proto/api/distributed_storage_engine.proto",
     "ringhold.v1.KV": ROOT / "api/proto/ringhold/v1/kv.proto",
-    etcd.SERVICE: ROOT / "benchmarks/etcd.proto",
+    etcd.SERVICE: ROOT / "benchmarks/systems/etcd.proto",
 }
 
 

@@ -21,8 +21,8 @@ from typing import Any, TypeAlias
 from ringhold.node.config import PARTITIONS_DEFAULT
 from ringhold.ring.hashing import partition_of
 
-from ..errors import BenchmarkFailed
-from ..figures import percentiles
+from ..harness.errors import BenchmarkFailed
+from ..harness.figures import percentiles
 from . import records, sales
 from .drivers import DRIVERS, Access
 

@@ -10,14 +10,14 @@ from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
-from ..figures import Figure, Measure, Row, cpu, p50
-from ..ghz import require_ghz
-from ..plan import Plan, Progress
-from ..report import Report
-from ..rounds import Comparison, Pace
-from ..servers import UNSCRUBBED
-from ..systems import ENGINES, name_of, variant_of
-from ..tables import ratio_with_spread, table
+from ..harness.figures import Figure, Measure, Row, cpu, p50
+from ..harness.ghz import require_ghz
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..harness.rounds import Comparison, Pace
+from ..harness.tables import ratio_with_spread, table
+from ..systems.names import ENGINES, name_of, variant_of
+from ..systems.servers import UNSCRUBBED
 from . import plain_calls
 from .batch_loads import BATCH_RECORDS, UNIQUE_PREFIX, BatchCase, declare_unique_index
 from .contestants import Contestant, measure_in_turns, start_ringhold

@@ -20,15 +20,15 @@ from typing import NamedTuple
 
 from ringhold.node.config import PARTITIONS_DEFAULT
 
-from ..figures import Figure, Row, Run, capacity, rate
-from ..ghz import require_ghz
-from ..plan import Plan, Progress
-from ..quotas import Cgroup, new_cgroups
-from ..report import Report
-from ..rounds import Case, Comparison, Pace
-from ..servers import UNSCRUBBED, Cluster
-from ..systems import variant_of
-from ..tables import ratio_with_spread, rounded, table
+from ..harness.figures import Figure, Row, Run, capacity, rate
+from ..harness.ghz import require_ghz
+from ..harness.plan import Plan, Progress
+from ..harness.quotas import Cgroup, new_cgroups
+from ..harness.report import Report
+from ..harness.rounds import Case, Comparison, Pace
+from ..harness.tables import ratio_with_spread, rounded, table
+from ..systems.names import variant_of
+from ..systems.servers import UNSCRUBBED, Cluster
 from . import comparison, lookups, plain_calls, transactions
 from .contestants import ClientCase, Contestant, measure_in_turns
 from .plain_calls import ENGINE_CALLS, PlainCase

@@ -8,12 +8,12 @@ from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ..errors import BenchmarkFailed
-from ..figures import Run
-from ..plan import Plan, Progress
-from ..report import Report
-from ..rounds import Comparison
-from ..systems import ETCD
+from ..harness.errors import BenchmarkFailed
+from ..harness.figures import Run
+from ..harness.plan import Plan, Progress
+from ..harness.report import Report
+from ..harness.rounds import Comparison
+from ..systems.names import ETCD
 from .comparison import figures_against, start_new_stores
 from .contestants import Contestant, measure_in_turns
 from .program import Task

@@ -13,8 +13,8 @@ from urllib.error import HTTPError
 import pytest
 from support.nodes import node_processes, running_nodes
 
-from benchmarks import etcd
-from benchmarks.servers import WITHOUT_PROXIES
+from benchmarks.systems import etcd
+from benchmarks.systems.servers import WITHOUT_PROXIES
 from ringhold import Client, Compare, Delete, Get, InvalidRequest, Operation, Record, Set
 from ringhold.core.language.keys import prefix_end
 

@@ -6,16 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import bodies, etcd, figures, in_process, manual, rounds, tables
+from benchmarks import manual
 from benchmarks.__main__ import parse_arguments as arguments_of
 from benchmarks.__main__ import plan_from
-from benchmarks.bodies import keys_by_leader, leader_of
-from benchmarks.errors import InvalidRun
-from benchmarks.etcd import put_request, transaction_of, varint
-from benchmarks.failover import Outage, Writer, durations_of, figures_of, first_acknowledged
-from benchmarks.figures import Figure, Percentiles, Row, Run, cpu, percentiles, rate
-from benchmarks.report import Report, row_table
-from benchmarks.rounds import INVALID_RUNS_MAX, run_case
+from benchmarks.availability.failover import Outage, Writer, durations_of, figures_of, first_acknowledged
+from benchmarks.calls import in_process
+from benchmarks.harness import bodies, figures, rounds, tables
+from benchmarks.harness.bodies import keys_by_leader, leader_of
+from benchmarks.harness.errors import InvalidRun
+from benchmarks.harness.figures import Figure, Percentiles, Row, Run, cpu, percentiles, rate
+from benchmarks.harness.report import Report, row_table
+from benchmarks.harness.rounds import INVALID_RUNS_MAX, run_case
+from benchmarks.systems import etcd
+from benchmarks.systems.etcd import put_request, transaction_of, varint
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.ring.hashing import partition_of
 

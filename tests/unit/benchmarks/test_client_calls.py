@@ -5,8 +5,8 @@ from types import CodeType
 
 import pytest
 
-from benchmarks.client_calls import CALLERS, OPERATIONS, run_operation
-from benchmarks.python_calls import counting_calls, own_calls
+from benchmarks.calls.client_calls import CALLERS, OPERATIONS, run_operation
+from benchmarks.calls.python_calls import counting_calls, own_calls
 
 COUNT = 4 * CALLERS
 

@@ -1,12 +1,12 @@
-"""Tests the operations whose calls `benchmarks.python_calls` counts."""
+"""Tests the operations whose calls `benchmarks.calls.python_calls` counts."""
 
 from pathlib import Path
 
 import pytest
 
-from benchmarks.counted_program import OPERATIONS, run_in_window
-from benchmarks.in_process import MEMORY, ClusterSize, in_process_cluster
-from benchmarks.virtual_loop import run_in_virtual_time
+from benchmarks.calls.counted_program import OPERATIONS, run_in_window
+from benchmarks.calls.in_process import MEMORY, ClusterSize, in_process_cluster
+from benchmarks.calls.virtual_loop import run_in_virtual_time
 
 pytestmark = pytest.mark.exhaustive
 

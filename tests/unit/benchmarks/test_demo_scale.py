@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import timeline
-from benchmarks.timeline import SLICE_S, ClusterSample, Phase, Sample, Timeline, moving_periods, slices
+from benchmarks.availability import timeline
+from benchmarks.availability.timeline import SLICE_S, ClusterSample, Phase, Sample, Timeline, moving_periods, slices
 from scripts import demo_scale
 from scripts.demo_scale import parse_arguments, phase_rows
 

@@ -10,8 +10,8 @@ import pytest
 from benchmarks.copies.ledger import Ledger
 from benchmarks.copies.logs import Copies, copies_of
 from benchmarks.copies.records import FIELDS, SMALL_BYTES, Dataset, key_of, order_of, total_of
-from benchmarks.errors import BenchmarkFailed
-from benchmarks.servers import Server
+from benchmarks.harness.errors import BenchmarkFailed
+from benchmarks.systems.servers import Server
 from ringhold import Match, Record
 from ringhold.core.language.indexes.index_values import encode_index_value
 

@@ -8,8 +8,8 @@ from dataclasses import replace
 from math import inf
 
 from benchmarks.manual import overload_table
-from benchmarks.overload import OverloadRun, Shares
-from benchmarks.overload_callers import NOT_OFFERED, OK, in_free_thread
+from benchmarks.stress.overload import OverloadRun, Shares
+from benchmarks.stress.overload_callers import NOT_OFFERED, OK, in_free_thread
 
 
 def test_no_request_waits_for_a_thread():

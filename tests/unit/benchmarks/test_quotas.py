@@ -4,9 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import manual, quotas
-from benchmarks.errors import BenchmarkFailed
-from benchmarks.quotas import Cgroup, nearest_parent
+from benchmarks import manual
+from benchmarks.harness import quotas
+from benchmarks.harness.errors import BenchmarkFailed
+from benchmarks.harness.quotas import Cgroup, nearest_parent
 
 
 def create_files(mount: Path, files: dict[str, str]) -> None:

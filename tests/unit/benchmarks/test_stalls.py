@@ -1,4 +1,4 @@
-"""Tests the records and the timer of `benchmarks.stalls`."""
+"""Tests the records and the timer of `benchmarks.stress.stalls`."""
 
 import asyncio
 import os
@@ -6,8 +6,8 @@ from itertools import count
 
 import pytest
 
-from benchmarks import timed_node
-from benchmarks.heavy_requests import LIMITS, SHAPES
+from benchmarks.stress import timed_node
+from benchmarks.stress.heavy_requests import LIMITS, SHAPES
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import Deriver
 

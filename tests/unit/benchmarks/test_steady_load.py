@@ -5,8 +5,8 @@ from typing import cast
 import pytest
 from support.virtual_time import pass_time, virtual_time
 
-from benchmarks.errors import BenchmarkFailed, CallFailed
-from benchmarks.steady_load import CALLERS, FAILURES_KEPT, Latencies, SteadyLoad, frequent_failures
+from benchmarks.harness.errors import BenchmarkFailed, CallFailed
+from benchmarks.harness.steady_load import CALLERS, FAILURES_KEPT, Latencies, SteadyLoad, frequent_failures
 from ringhold import AsyncClient
 from ringhold.api.errors import Unavailable
 from ringhold.node.base.runtime.clock import LoopClock

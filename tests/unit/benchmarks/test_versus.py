@@ -14,12 +14,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from benchmarks import ghz, manual
+from benchmarks import manual
 from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
-from benchmarks.errors import BenchmarkFailed, InvalidRun
-from benchmarks.figures import Percentiles, Row, Run, rate
-from benchmarks.report import Report, wide_console
-from benchmarks.systems import name_of, turn_of, variant_of
+from benchmarks.harness import ghz
+from benchmarks.harness.errors import BenchmarkFailed, InvalidRun
+from benchmarks.harness.figures import Percentiles, Row, Run, rate
+from benchmarks.harness.report import Report, wide_console
+from benchmarks.systems.names import name_of, turn_of, variant_of
 from benchmarks.versus import comparison, gateway, lookups, records, request_ids, scaling, transactions
 from benchmarks.versus.program import (
     Task,

@@ -9,7 +9,7 @@ from uuid import UUID
 
 import pytest
 
-from benchmarks.python_calls import counting_calls
+from benchmarks.calls.python_calls import counting_calls
 from ringhold.core.language.documents.merge_patch import Patcher
 from ringhold.core.language.filters import evaluation
 from ringhold.core.language.filters.parsing import filter_text, parse_filter

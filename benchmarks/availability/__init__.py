@@ -1,0 +1,1 @@
+"""Measures what clients notice when a node dies or joins."""

@@ -1,0 +1,1 @@
+"""Starts and stops the measured servers: Ringhold, etcd, MongoDB and PostgreSQL."""
