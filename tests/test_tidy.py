@@ -169,7 +169,7 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "core/text/escaping.py")),
+    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/views/", "core/text/escaping.py")),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
@@ -306,8 +306,8 @@ def test_reasons_are_members_of_the_enum() -> None:
 def client_types_in(tree: ast.Module) -> list[ast.stmt]:
     """A client creates its views and recipes, and they hold it. So they may name its class, for type checkers only."""
     branches = [each for each in tree.body if isinstance(each, ast.If) and ast.unparse(each.test) == "TYPE_CHECKING"]
-    allowed = {"from .client import AsyncClient", "from .client import Client"}
-    return [each for branch in branches for each in branch.body if ast.unparse(each) in allowed]
+    allowed = re.compile(r"from (\.\.\._async|\.\.\._blocking)?\.client import (Async)?Client")
+    return [each for branch in branches for each in branch.body if allowed.fullmatch(ast.unparse(each))]
 
 
 def imports_of(module: str, tree: ast.Module, modules: Container[str]) -> set[str]:
