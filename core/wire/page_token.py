@@ -22,7 +22,8 @@ HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
 GROUP_BYTES = 4
 COMPARED_BYTES = 6
-"""A token belongs to a query if their checksums begin with this many equal bytes. The rest is for `share_checksum`."""
+"""A token belongs to a query if their checksums begin with this many equal bytes. The rest is for
+`partial_result_checksum`."""
 
 
 def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
@@ -35,7 +36,7 @@ def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descen
     return xxh3_64_digest(b"".join([len(part).to_bytes(4) + part for part in parts]))
 
 
-def share_checksum(checksum: bytes, rebuilds: int) -> bytes:
+def partial_result_checksum(checksum: bytes, rebuilds: int) -> bytes:
     """The checksum of a query for a client that merges partial results. `rebuilds` changes when an index is replaced.
 
     Clients merge only results with equal checksums, and make their tokens from them. So no page has matches of both an

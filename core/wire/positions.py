@@ -44,15 +44,15 @@ class QueryCursor(msgspec.Struct, array_like=True, frozen=True):
     read_by: tuple[Natural, ...] = ()
 
 
-def choice_in(share: PageShare) -> Choice:
-    return tuple(share.branch_choices[:]) or share.choice
+def choice_in(header: PageShare) -> Choice:
+    return tuple(header.branch_choices[:]) or header.choice
 
 
-def set_choice(share: PageShare, choice: Choice) -> None:
+def set_choice(header: PageShare, choice: Choice) -> None:
     if isinstance(choice, tuple):
-        share.branch_choices.extend(choice)
+        header.branch_choices.extend(choice)
     else:
-        share.choice = choice
+        header.choice = choice
 
 
 def criteria_checksum(

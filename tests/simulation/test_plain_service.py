@@ -32,7 +32,7 @@ def test_its_lookups_are_coalesced_and_its_calls_are_packed(monkeypatch: pytest.
         await run.start()
         await run.work_before_faults(6)
         await run.finish()
-        joined.extend(each.node.gateway.coalescer.joined for each in run.simulator.machines)
+        joined.extend(each.node.gateway.coalescer.coalesced for each in run.simulator.machines)
 
     monkeypatch.setattr(RequestQueue, "take_frame", recording)
     assert run_mixed(healthy(0), script).violations == []

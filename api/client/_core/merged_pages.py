@@ -43,11 +43,11 @@ def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> Merg
     page_sizes: list[int] = []
     epoch = examined = 0
     for each in results:
-        share, stored = each.share, each.stored  # each access to a message makes an object
-        if share.query_checksum != checksum or stored.format != STORED_FORMAT:
+        header, stored = each.share, each.stored  # each access to a message makes an object
+        if header.query_checksum != checksum or stored.format != STORED_FORMAT:
             return None
-        answers.append(NodeMatches(matches_in(stored), share.has_more, 0, share.read_until))  # 0: `examined`, unused
-        page_sizes.append(share.page_bytes_max)
+        answers.append(NodeMatches(matches_in(stored), header.has_more, 0, header.read_until))  # 0: `examined`, unused
+        page_sizes.append(header.page_bytes_max)
         epoch = max(epoch, each.topology_epoch)
         examined += each.examined
     response = type(first)()

@@ -53,7 +53,7 @@ def check_whole_index(query: kv_pb2.GetByIndexRequest, whole_index: bool) -> Non
         raise InvalidRequest(Reason.QUERY_INVALID, message)
 
 
-def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | queries_pb2.QueryRequest) -> bool:
+def allows_partial_results(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | queries_pb2.QueryRequest) -> bool:
     """Whether a client can merge the page from all leaders' partial results. For a count, only the first page."""
     if request.consistency == kv_pb2.CONSISTENCY_STALE:
         return False

@@ -53,7 +53,7 @@ from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
 from ..query.execution.index_pages import index_page, index_sizes
-from ..query.execution.partial_results import offers_shares
+from ..query.execution.partial_results import offers_partial_results
 from ..query.execution.pipeline import Pipeline
 from ..query.execution.query_pages import QueryService
 from ..query.execution.responses import mark_as_stale
@@ -419,7 +419,7 @@ class Gateway:
         `offers_shares` tells the Python client that it may ask the leaders for partial results, and merge them itself.
         """
         topology = self._topology()
-        is_offered = offers_shares(request, user)
+        is_offered = offers_partial_results(request, user)
         allows_stale = request.consistency == kv_pb2.CONSISTENCY_STALE  # the planner may clear the field
         answer = partial(index_page, self._pipeline, request, topology, deadline, user, weight=weight)
         response = await self._planner.run(request, topology, deadline, answer, user)
@@ -448,7 +448,7 @@ class Gateway:
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> queries_pb2.QueryResponse:
         topology = self._topology()
-        is_offered = offers_shares(request, user)
+        is_offered = offers_partial_results(request, user)
         response = await self._query_pages.page(request, topology, deadline, user, weight)
         response.offers_shares = is_offered
         if request.consistency == kv_pb2.CONSISTENCY_STALE:
@@ -474,7 +474,7 @@ class Gateway:
     ) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         topology = self._topology()
-        is_offered = offers_shares(request, user)
+        is_offered = offers_partial_results(request, user)
         response = await scan_page(self._pipeline, request, topology, deadline, self._weight_for(large_lane))
         response.offers_shares = is_offered
         return response

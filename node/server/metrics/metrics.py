@@ -169,8 +169,8 @@ class NodeCollector:
             yield gauge("ringhold_memory_resident_bytes", "Memory that the node uses (RSS).", resident)
         pages = self._node.gateway.routes.pages
         yield counter("ringhold_queries", "Pages of queries, counts and scans, by route.", pages, labels=["route"])
-        joined = self._node.gateway.coalescer.joined
-        yield counter("ringhold_joined_queries", "Requests that this gateway served with coalesced lookups.", joined)
+        coalesced = self._node.gateway.coalescer.coalesced
+        yield counter("ringhold_joined_queries", "Requests that this gateway served with coalesced lookups.", coalesced)
         pending = self._node.peering.requests.pending_requests
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no response yet.", pending)
 

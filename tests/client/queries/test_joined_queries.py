@@ -95,7 +95,7 @@ async def test_strings_that_also_match_numbers_and_booleans_are_coalesced(fields
         alone = [await ask(text) for text in texts]
         assert [len(each.matches) for each in alone] == [3, 6, 6, 3, 3, 3, 0]
         assert await asyncio.gather(*map(ask, texts)) == alone
-        assert gateway.coalescer.joined == len(texts) - 1
+        assert gateway.coalescer.coalesced == len(texts) - 1
 
 
 class Order(BaseModel):

@@ -36,10 +36,10 @@ Ask: TypeAlias = Callable[[Any], Awaitable[Any]]
 
 
 class LookupCoalescer:
-    """The coalescing state of one gateway. `joined` counts the requests that a coalesced query has answered."""
+    """The coalescing state of one gateway. `coalesced` counts the requests that a coalesced query has answered."""
 
     def __init__(self, *, limits: Limits, clock: Clock) -> None:
-        self.joined = 0
+        self.coalesced = 0
         self._limits = limits
         self._clock = clock
         self._state_by_shape: dict[Hashable, CoalescingState] = {}  # only shapes that may be coalesced
@@ -140,7 +140,7 @@ class LookupCoalescer:
             except TRANSIENT_ERRORS:
                 if lookup.answer is None:  # else a slow sender has delivered the part meanwhile
                     raise
-        self.joined += 1
+        self.coalesced += 1
         empty_response, items = lookup.answer
         return _with_items(lookup, empty_response, items)
 

@@ -1,11 +1,11 @@
 """Serves clients that merge pages themselves: this node answers for the partitions that it leads, and names them.
 
 The protocol calls such a partial result a *share*. This node asks no other node and retries nothing. If a partition is
-in no share, the client asks a gateway for the page. See docs/internals/query-execution.md.
+in no partial result, the client asks a gateway for the page. See docs/internals/query-execution.md.
 
-A client asks for shares once a gateway has offered them. There are none for stale or partial pages, in-memory sorts,
-offsets, other routes, segments, explanations, counts by value, or counts that scan with a filter. For other counts, the
-client adds up the partitions until the first incomplete one, and a gateway continues from there.
+A client asks for partial results once a gateway has offered them. There are none for stale or partial pages, in-memory
+sorts, offsets, other routes, segments, explanations, counts by value, or counts that scan with a filter. For other
+counts, the client adds up the partitions until the first incomplete one, and a gateway continues from there.
 
 The client gives its first attempt at most a third of the call's time, to leave time for a gateway. After a missing or
 duplicated partition it uses gateways until it has a new topology, and after an unreachable leader until that node
@@ -16,7 +16,7 @@ from functools import lru_cache, partial
 
 from ringhold.api.errors import InvalidRequest, Reason, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.core.language.indexes.selections import has_shares
+from ringhold.core.language.indexes.selections import allows_partial_results
 from ringhold.core.wire.merge import Page
 from ringhold.node.state.statemachine.query_spec import QuerySpec
 from ringhold.ring.access import Permissions, Right
@@ -43,26 +43,26 @@ SHORT_MERGES_MAX = 0.01
 SHORT_FILTERED_MERGES_MAX = 0.1
 """The same with a filter, where each match beyond the page may cost a node many records."""
 
-SHARES_CACHED_MAX = 8
+HEADERS_CACHED_MAX = 8
 """A small cache suffices, because the partitions that a node leads seldom change."""
 
 
-def offers_shares(request: PageRequest | queries_pb2.QueryRequest, user: Permissions | None) -> bool:
-    """Whether the caller may ask for shares. Raises InvalidRequest if it has asked for one that it can't have.
+def offers_partial_results(request: PageRequest | queries_pb2.QueryRequest, user: Permissions | None) -> bool:
+    """Whether the caller may ask for partial results. Raises InvalidRequest if it asks for one that it can't have.
 
-    Where a share ends would reveal keys that a restricted user may not read. A limit of requests would count a page
-    once on each node.
+    Where a partial result ends would reveal keys that a restricted user may not read. A limit of requests would count a
+    page once on each node.
     """
     is_free = user is None or (user.allows(Right.READ) and not user.requests_per_s_max)
     is_offered = is_free and request.stored_format > 0
-    if request.shares and (is_stale(request.consistency) or not is_offered or not has_shares(request)):
+    if request.shares and (is_stale(request.consistency) or not is_offered or not allows_partial_results(request)):
         raise InvalidRequest(Reason.QUERY_INVALID, "there are no shares of this page: ask without `shares`")
     return is_offered
 
 
-async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
+async def read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
     """Answer as one of the nodes that the caller asks. Raises Overloaded, TimedOut, CatalogDiffers."""
-    read = partial(_read_share, scatter_gather, spec, context)
+    read = partial(_read_partial_result, scatter_gather, spec, context)
     weight = context.reading.weight
     if weight is None:
         return await read()
@@ -73,7 +73,7 @@ async def read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Qu
         return QueryResult(share=NO_SHARE)
 
 
-async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
+async def _read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:
     partitions, weight = context.topology.partitions, context.reading.weight
     groups = scatter_gather.local_queries.led(partitions)
     own = spec
@@ -81,7 +81,7 @@ async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Q
         short_max = SHORT_MERGES_MAX if spec.test.filter is None else SHORT_FILTERED_MERGES_MAX
         if spec.result.count_only:
             short_max = SHORT_PAGES_MAX
-        own = node_spec(spec, len(groups), partitions, min(context.shares, partitions), short_max)
+        own = node_spec(spec, len(groups), partitions, min(context.leaders_asked, partitions), short_max)
         own = with_budget(own, context.reading, len(groups), partitions)
     timeout_s = context.deadline - scatter_gather.router.clock.now()
     try:
@@ -96,15 +96,15 @@ async def _read_share(scatter_gather: ScatterGather, spec: QuerySpec, context: Q
         # A node counts the groups with a lease before those that it has had to confirm.
         counted = [count.group for count in counts]
         groups = counted + without([*counted, *refused], groups)
-    share = common = share_of(tuple(groups), spec.limits.bytes_max)
+    header = common = common_header(tuple(groups), spec.limits.bytes_max)
     if counts or found.has_more or found.read_until:
-        share = kv_pb2.PageShare(has_more=found.has_more, read_until=counts[-1].last if counts else found.read_until)
-        share.counts.extend([count.pairs for count in counts])
-        share.MergeFrom(common)
-    return QueryResult(Page(list(found.matches), False, None), found.examined, share=share)
+        header = kv_pb2.PageShare(has_more=found.has_more, read_until=counts[-1].last if counts else found.read_until)
+        header.counts.extend([count.pairs for count in counts])
+        header.MergeFrom(common)
+    return QueryResult(Page(list(found.matches), False, None), found.examined, partial_header=header)
 
 
-@lru_cache(maxsize=SHARES_CACHED_MAX)
-def share_of(groups: tuple[int, ...], page_bytes_max: int) -> kv_pb2.PageShare:
-    """What the shares of all queries have in common. Copying it is faster than adding one partition after the other."""
+@lru_cache(maxsize=HEADERS_CACHED_MAX)
+def common_header(groups: tuple[int, ...], page_bytes_max: int) -> kv_pb2.PageShare:
+    """What the partial results of all queries have in common. Copying it is faster than adding each partition."""
     return kv_pb2.PageShare(partitions=map(partition_of_group, groups), page_bytes_max=page_bytes_max)

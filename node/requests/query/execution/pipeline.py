@@ -34,7 +34,7 @@ from ..leader.readable_groups import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .key_walk import KeyWalk, WalkPosition
-from .partial_results import NO_SHARE, read_share
+from .partial_results import NO_SHARE, read_partial_result
 from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
 from .responses import explain_gathering, explained
 from .scatter_gather import GatheredPage, ScatterGather
@@ -59,13 +59,13 @@ class Pipeline:
         is_unique_lookup = bool(selection.claimed_by)
         values_to_settle = unique_values(selection, context) if selection.claim_names else ()
 
-        wants_partial_result = bool(context.shares)
+        wants_partial_result = bool(context.leaders_asked)
         if wants_partial_result:
             if is_unique_lookup or values_to_settle:  # only a gateway consults claims
                 found = QueryResult(share=NO_SHARE)
             else:
-                found = await read_share(self.scatter_gather, spec, context)
-            self.routes.add_share()
+                found = await read_partial_result(self.scatter_gather, spec, context)
+            self.routes.add_partial_result()
             return found
 
         if is_unique_lookup:
@@ -129,7 +129,7 @@ class Pipeline:
         spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
         runs_as_aggregate = is_aggregated(spec)
 
-        wants_partial_result = bool(context.shares)
+        wants_partial_result = bool(context.leaders_asked)
         if wants_partial_result:
             if runs_as_aggregate:  # a client can't make the token of such a count
                 return QueryResult(share=NO_SHARE)
@@ -196,7 +196,7 @@ class Pipeline:
         partitions. Only a gateway has that sum, so a sort has no partial results. Leaders sort only the keys that the
         user may read.
         """
-        if context.shares:
+        if context.leaders_asked:
             return QueryResult(share=NO_SHARE)
         if unique_values(selection, context):
             return await self._sorted_holders(selection, spec, context, sorting)
@@ -278,7 +278,7 @@ class RouteCounts:
     def add_lookup(self) -> None:
         self.pages["claim"] += 1
 
-    def add_share(self) -> None:
+    def add_partial_result(self) -> None:
         self.pages["share"] += 1
 
     def add_read(self, *, has_tag: bool) -> None:

@@ -55,13 +55,13 @@ def is_selected_key(criteria: queries_pb2.Criteria, key: bytes) -> bool:
 
 
 class QueryContext(Struct, frozen=True):
-    """Who asks for a page, and how. Unless `shares` is 0, the client asks that many nodes and merges the answers."""
+    """Who asks for a page, and how. Unless `leaders_asked` is 0, the client merges that many partial results."""
 
     topology: Topology
     deadline: float
     user: Permissions | None
     reading: Reading
-    shares: int = 0
+    leaders_asked: int = 0
     explains: bool = False
 
     @property
@@ -75,7 +75,7 @@ class QueryResult(Struct):
     page: Page = NO_PAGE
     examined: int = 0
     gathered: GatheredPage | None = None
-    share: kv_pb2.PageShare | None = None
+    partial_header: kv_pb2.PageShare | None = None
     """The description of a partial result. Many pages may use the same object, so do not modify it."""
     explanation: kv_pb2.QueryExplanation | None = None
     count: int = 0

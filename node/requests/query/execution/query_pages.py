@@ -217,7 +217,7 @@ class QueryService:
             found = await self._pipeline.count(selection, context, position, checksum)
             next_position = found.count_token
         describe(response, found, selection.plan, context.topology, call.checksum)
-        if context.shares:
+        if context.leaders_asked:
             response.share.count_checksum = checksum
         if next_position:
             response.next_page_token = token_of(QueryCursor(choice, next_position), call.checksum)
@@ -285,7 +285,7 @@ class QueryService:
         context, scatter_gather = call.context, self._pipeline.scatter_gather
         if not call.cursor.skip:
             return Skipped(await self._pipeline.page(selection, spec, context), b"", 0)
-        if context.shares:
+        if context.leaders_asked:
             return Skipped(QueryResult(share=NO_SHARE), b"", call.cursor.skip)
         clock = scatter_gather.router.clock
         stop_at = skipping_until(clock, context.deadline)
@@ -401,10 +401,12 @@ def _claims_of(stored_name: str, fields: tuple[IndexField, ...], descending: fro
     return kv_pb2.IndexClaims(name=stored_name, fields=len(paths), paths=paths, descending=sorted(descending))
 
 
-def _convert_pairs(convert: Callable[[bytes], bytes], matches: Sequence[Match], share: kv_pb2.PageShare) -> list[Match]:
+def _convert_pairs(
+    convert: Callable[[bytes], bytes], matches: Sequence[Match], header: kv_pb2.PageShare
+) -> list[Match]:
     """Return the matches with converted pairs. Also converts, in place, the pair at which a partial result ends."""
-    if share.read_until:
-        share.read_until = convert(share.read_until)
+    if header.read_until:
+        header.read_until = convert(header.read_until)
     return [(convert(pair), row) for pair, row in matches]
 
 

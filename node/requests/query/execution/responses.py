@@ -6,7 +6,7 @@ from typing import TypeAlias, TypeVar
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.indexes.time_zones import abbreviated
 from ringhold.core.wire.merge import Match
-from ringhold.core.wire.page_token import share_checksum
+from ringhold.core.wire.page_token import partial_result_checksum
 from ringhold.core.wire.stored_rows import STORED_FORMAT
 from ringhold.node.base.runtime.slices import ITEM_WORK, in_portions, with_pauses
 from ringhold.node.state.statemachine.encoding import without_derived
@@ -35,10 +35,10 @@ def describe(response: PageResponse, found: QueryResult, plan: Plan, topology: T
     if found.is_inexact:
         assert not isinstance(response, kv_pb2.ScanResponse), "a key can't move"
         response.inexact = True
-    if found.share is not None:
-        share = response.share
-        share.MergeFrom(found.share)
-        share.query_checksum = share_checksum(checksum, plan.rebuilds)
+    if found.partial_header is not None:
+        header = response.share
+        header.MergeFrom(found.partial_header)
+        header.query_checksum = partial_result_checksum(checksum, plan.rebuilds)
         response.stored.format = STORED_FORMAT
     if found.explanation is not None:
         assert not isinstance(response, kv_pb2.ScanResponse), "a scan can't ask for one"

@@ -37,7 +37,7 @@ async def test_plain_callers_get_the_same_responses():
     """The first is not delayed."""
     async with small_cluster() as cluster:
         gateway, ask, alone = await asker(cluster)
-        assert (await asyncio.gather(*map(ask, VALUES)), gateway.coalescer.joined) == (alone, 7)
+        assert (await asyncio.gather(*map(ask, VALUES)), gateway.coalescer.coalesced) == (alone, 7)
 
 
 @virtual_time
@@ -52,7 +52,7 @@ async def test_the_original_service_is_coalesced():
 
         await keys_of(b"0")
         assert await asyncio.gather(*map(keys_of, VALUES)) == [[it.key for it in each.matches] for each in alone]
-        assert gateway.coalescer.joined == 7
+        assert gateway.coalescer.coalesced == 7
 
 
 @virtual_time
@@ -65,7 +65,7 @@ async def test_users_who_may_read_some_keys_are_coalesced_with_their_own_permiss
         alone = [await ask(*each) for each in calls]
         assert [[it.key for it in each.matches] for each in alone[:2]] == [[b"k14"], [b"k7"]]
         assert await asyncio.gather(*(ask(*each) for each in calls)) == alone
-        assert gateway.coalescer.joined == 14
+        assert gateway.coalescer.coalesced == 14
 
 
 @pytest.mark.parametrize("key", [b"k", b"k\x00"])
