@@ -18,7 +18,7 @@ from packaging.requirements import Requirement
 from ringhold.core.host.installation import imports_of_extra, install_advice, version_conflict
 
 ROOT = Path(__file__).resolve().parents[3]
-PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli"}
+PLACEHOLDERS = {"ringhold.node", "ringhold.gossip", "ringhold.api.cli", "ringhold.api.views"}
 NEED_NODES = {"ringhold.__main__", "ringhold.testing.local_cluster"}
 """Importing them reaches a placeholder, which says what to install."""
 OPTIONAL = {
