@@ -42,7 +42,6 @@ def upgrade_with_a_rollback(cluster):
 def test_no_write_is_lost_or_applied_twice(version, restarts, tmp_path):
     """No call fails either, while the nodes go forward and back, and `cluster upgrade` then raises the level."""
     release = ROLLING_RELEASES[version]
-    # The gateways tell clients apart by version, so the earlier one joins only once this one has a version of its own.
     clients = {version: release, __version__: None}
     with (
         changing_cluster(tmp_path, 3, "--partitions", "4", release=release, pace=0.33) as cluster,
