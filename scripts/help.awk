@@ -1,4 +1,4 @@
-# Prints the targets of the Makefile that have a description, in the groups of its HELP_GROUPS.
+# Prints the targets that have a description, in the groups of the Makefile's HELP_GROUPS.
 
 /^[a-z0-9-]+:.*## / {
     names[++target_count] = $1

@@ -4,7 +4,7 @@
     python scripts/release.py build
 
 IMAGE_BUILDER is docker, podman, buildah or none; by default the first that works. BASE_IMAGE is the image to build on,
-and IMAGE_OPTIONS has further options of the build. See CONTRIBUTING.md, "How to release".
+and IMAGE_OPTIONS has further options of the build. See RELEASING.md.
 """
 
 import argparse

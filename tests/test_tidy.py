@@ -17,6 +17,7 @@ from itertools import chain
 from pathlib import Path
 
 import pytest
+from support.makefiles import MAKEFILES
 from support.skips import allowed_patterns, unlisted
 
 from ringhold import Reason
@@ -46,7 +47,7 @@ POSITIONAL_CONSTRUCTORS = {
 """Programs write `Client("host:port")`, `LocalCluster(3)` and, as with LangGraph's own, `RingholdSaver(client)`.
 
 The others are created for each request, where names cost time."""
-TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ""}
+TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ".mk", ""}
 
 
 def python_files(*folders: str) -> list[Path]:
@@ -169,7 +170,9 @@ IN_PRODUCT = [
         r"\bexcept (Exception|BaseException)\b|\bexcept:", "typed errors", (*SUPERVISORS, *REQUEST_BORDERS, *CALLBACKS)
     ),
     Ban(r"contextlib\.suppress\(Exception|\bsuppress\(Exception", "typed errors; nothing is swallowed"),
-    Ban(r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/views/", "core/text/escaping.py")),
+    Ban(
+        r"(?<![\w.])print\(", "a log event, or the console of api/cli", ("/cli/", "api/views/", "core/text/escaping.py")
+    ),
     Ban(
         r"\btime\.(time|monotonic|perf_counter)\(",
         "Clock.now (P7)",
@@ -240,7 +243,8 @@ def violations(files: list[Path], bans: list[Ban]) -> list[str]:
 
 def test_nothing_is_unfinished() -> None:
     """No file of code, text or configuration has a stub or an open note."""
-    texts = [path for path in [*PAGES, *ROOT.glob("[!.]*.*"), ROOT / "Makefile", ROOT / "Dockerfile"] if path.is_file()]
+    builds = [ROOT / name for name in (*MAKEFILES, "Dockerfile")]
+    texts = [path for path in [*PAGES, *ROOT.glob("[!.]*.*"), *builds] if path.is_file()]
     protos = list((ROOT / "api").rglob("*.proto"))
     readable = {path for path in [*CODE, *texts, *protos] if path.suffix in TEXT_SUFFIXES}
     assert violations(sorted(readable), EVERYWHERE) == []

@@ -1,4 +1,4 @@
-"""Tests that need other programs or libraries. Each folder has a target in the Makefile, which names its files."""
+"""Tests that need other programs or libraries. Each folder has a target in targets.mk, which names its files."""
 
 import pytest
 

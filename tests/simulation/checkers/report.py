@@ -8,7 +8,7 @@ from ..world.simulator import RunResult
 from .probes import FAULTS, RARE_PATHS
 
 SEEDS_TO_MEET_ALL = 80
-"""This many seeds must meet every fault and rare path that has no script. The Makefile reads this line."""
+"""This many seeds must meet every fault and rare path that has no script. tests/targets.mk reads this line."""
 
 
 class Report:

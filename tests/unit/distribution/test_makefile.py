@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from support.makefiles import MAKEFILES, all_rules
 
 from ringhold.node.state.storage.opening import ROCKSDB_PYTHON_MAX
 
@@ -16,7 +17,7 @@ ROOT = Path(__file__).parents[3]
 
 def make(folder: Path, *arguments: str) -> str:
     """Without the variables of a `make` that runs these tests, such as the DOSE of a release."""
-    own = re.findall(r"(\w+) \?=", (ROOT / "Makefile").read_text())
+    own = re.findall(r"(\w+) \?=", all_rules())
     environment = {name: value for name, value in os.environ.items() if not name.startswith("MAKE") and name not in own}
     ended = subprocess.run(
         ["make", *arguments], cwd=folder, env=environment, capture_output=True, text=True, check=True
@@ -24,10 +25,17 @@ def make(folder: Path, *arguments: str) -> str:
     return ended.stdout
 
 
+def copy_makefiles(folder: Path) -> None:
+    """With the files on which the environments depend."""
+    for name in (*MAKEFILES, "setup.cfg", "pyproject.toml", "constraints.txt"):
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(ROOT / name, folder / name)
+
+
 def test_help_lists_each_target_once() -> None:
     """A few targets come first, and the groups neither lose nor repeat one."""
     groups = [re.findall(r"^  (\S+)", text, re.MULTILINE) for text in make(ROOT, "help-all").split("\n\n")]
-    described = re.findall(r"^([\w-]+):.*## ", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    described = re.findall(r"^([\w-]+):.*## ", all_rules(), re.MULTILINE)
     assert groups[0][:4] == ["demo", "test", "ci", "test-all"]
     assert re.findall(r"^  (\S+)", make(ROOT, "help"), re.MULTILINE) == groups[0]
     assert sorted(name for group in groups for name in group) == sorted(described)
@@ -37,8 +45,7 @@ def test_help_lists_each_target_once() -> None:
 @pytest.mark.parametrize(("target", "environment"), [("demo", "demo"), ("installed", "checks")])
 def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) -> None:
     """A new environment gets the wheel only once. An existing one gets the current code, unless Python has changed."""
-    for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
-        shutil.copy2(ROOT / name, tmp_path)
+    copy_makefiles(tmp_path)
     assert make(tmp_path, "--dry-run", target).count("pip wheel") == 1
     (tmp_path / ".venv" / environment).mkdir(parents=True)
     make(tmp_path, "--touch", target)
@@ -54,8 +61,7 @@ def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) 
 @pytest.mark.parametrize("has_wheel", [True, False])
 def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_path: Path) -> None:
     """The Makefile and the product agree on the newest such Python, and the other extras stay."""
-    for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
-        shutil.copy2(ROOT / name, tmp_path)
+    copy_makefiles(tmp_path)
     major, minor = ROCKSDB_PYTHON_MAX
     version = (major, minor if has_wheel else minor + 1, 1)
     python = tmp_path / "python"
@@ -70,8 +76,7 @@ def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_pat
 def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:
     """The command line wins over a dose."""
     monkeypatch.setenv("DOSE", "small")  # as when a release runs this test
-    for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
-        shutil.copy2(ROOT / name, tmp_path)
+    copy_makefiles(tmp_path)
     stages = make(tmp_path, "--dry-run", "test-all").partition("stages.py")[2].strip()
     assert f'HEAD) small" {stages}\n' in make(tmp_path, "--dry-run", "release", "STAGES=test")
     for variables, cuts in {"": 2000, "DOSE=full": 2000, "DOSE=small": 200, "DOSE=small CUTS=7": 7}.items():

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support import doses
+from support.makefiles import all_rules
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -75,7 +76,7 @@ def test_only_the_full_dose_has_the_longest_tests(pytester) -> None:
 
 def test_external_tests_are_in_a_stage() -> None:
     """Only the tests of a release's files are not, because `make release` builds these after all stages."""
-    makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
+    makefile = all_rules().replace("\\\n", " ")
     variables = dict(re.findall(r"^(\w+) [:?]= (.*)", makefile, re.MULTILINE))
     recipes = dict(re.findall(r"^([a-z-]+):.*## .*\n((?:\t.*\n)*)", makefile, re.MULTILINE))
     commands = "".join(recipes[stage] for stage in [*variables["ALL_STAGES"].split(), "dist-test"])
