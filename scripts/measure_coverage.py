@@ -14,6 +14,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 BUILD = ROOT / "build"
+NODE_GROUPS = {"control", "requests", "cluster", "state", "base"}
 TESTS = ("tests/unit", "tests/property", "tests/simulation")
 NOT_MEASURED = (
     "tests/unit/node/base/runtime/test_signals.py::test_signal_handlers_are_installed_first",
@@ -22,10 +23,12 @@ NOT_MEASURED = (
 """The first checks what a new process imports, and coverage adds to it. The second limits the CPU time."""
 
 
-def room_of(path: str) -> str:
+def package_of(path: str) -> str:
     """The package that a file belongs to: `node/state/raft` of `.../ringhold/node/state/raft/log.py`."""
-    parts = path.rsplit("ringhold/", maxsplit=1)[-1].split("/")
-    return "/".join(parts[:2]) if parts[0] == "node" and len(parts) > 2 else parts[0]
+    top, *folders = path.rsplit("ringhold/", maxsplit=1)[-1].split("/")[:-1] or ["ringhold"]
+    if top != "node" or not folders:
+        return top
+    return "/".join([top, *folders[: 2 if folders[0] in NODE_GROUPS else 1]])
 
 
 def table(report: dict[str, dict[str, dict[str, dict[str, int]]]]) -> str:
@@ -34,14 +37,14 @@ def table(report: dict[str, dict[str, dict[str, dict[str, int]]]]) -> str:
     for path, measured in report["files"].items():
         for name, count in measured["summary"].items():
             if isinstance(count, int):
-                sums[room_of(path)][name] += count
+                sums[package_of(path)][name] += count
                 sums["(all)"][name] += count
     rows = ["| package | lines | branches | covered |", "|---|---|---|---|"]
-    for room, summary in sorted(sums.items()):
+    for name, summary in sorted(sums.items()):
         reached = summary["covered_lines"] + summary["covered_branches"]
         total = summary["num_statements"] + summary["num_branches"]
         rows.append(
-            f"| {room} | {summary['num_statements']:,} | {summary['num_branches']:,} | {100 * reached / total:.1f} % |"
+            f"| {name} | {summary['num_statements']:,} | {summary['num_branches']:,} | {100 * reached / total:.1f} % |"
         )
     return "\n".join(rows) + "\n"
 
