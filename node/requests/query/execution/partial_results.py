@@ -30,7 +30,7 @@ from .counts import can_move
 from .pipeline_types import QueryContext, QueryResult
 from .scatter_gather import SHORT_PAGES_MAX, ScatterGather, node_spec, with_budget
 
-NO_SHARE = kv_pb2.PageShare()
+NO_PARTIAL_RESULT = kv_pb2.PageShare()
 """A partial result without partitions, which makes the client ask a gateway."""
 
 TURN_WAIT_SHARE = 0.1
@@ -70,7 +70,7 @@ async def read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, co
     try:
         return await weight.run(spec, groups_of(context.topology), read, TURN_WAIT_SHARE * left_s)
     except NoTurn:
-        return QueryResult(share=NO_SHARE)
+        return QueryResult(partial_header=NO_PARTIAL_RESULT)
 
 
 async def _read_partial_result(scatter_gather: ScatterGather, spec: QuerySpec, context: QueryContext) -> QueryResult:

@@ -6,7 +6,7 @@ with a record's key. `Pipeline.page` leaves that route in these cases:
 
 * The order is not that of the index, so the leaders sort their matches in memory (`_sorted`).
 * The client asks all leaders and merges their answers itself. It gets the *partial result* of this node, which the
-  protocol calls a `share`. NO_SHARE tells the client to ask a gateway for the whole page instead.
+  protocol calls a `share`. NO_PARTIAL_RESULT tells the client to ask a gateway for the whole page instead.
 * The query is for one value of a unique index. The value's *claim*, which lists the keys that may hold it, leads to its
   record, the *holder*, without asking all partitions (unique_lookup.py).
 * The index has keys that the user may not read, and the page must not reveal them (`_visible`).
@@ -34,7 +34,7 @@ from ..leader.readable_groups import max_behind_ms
 from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import aggregated_count, count_page, is_aggregated, visible_count
 from .key_walk import KeyWalk, WalkPosition
-from .partial_results import NO_SHARE, read_partial_result
+from .partial_results import NO_PARTIAL_RESULT, read_partial_result
 from .pipeline_types import NO_PAGE, QueryContext, QueryResult, QuerySelection
 from .responses import explain_gathering, explained
 from .scatter_gather import GatheredPage, ScatterGather
@@ -62,7 +62,7 @@ class Pipeline:
         wants_partial_result = bool(context.leaders_asked)
         if wants_partial_result:
             if is_unique_lookup or values_to_settle:  # only a gateway consults claims
-                found = QueryResult(share=NO_SHARE)
+                found = QueryResult(partial_header=NO_PARTIAL_RESULT)
             else:
                 found = await read_partial_result(self.scatter_gather, spec, context)
             self.routes.add_partial_result()
@@ -132,7 +132,7 @@ class Pipeline:
         wants_partial_result = bool(context.leaders_asked)
         if wants_partial_result:
             if runs_as_aggregate:  # a client can't make the token of such a count
-                return QueryResult(share=NO_SHARE)
+                return QueryResult(partial_header=NO_PARTIAL_RESULT)
             return await self.page(selection, spec, context)
 
         is_unique_lookup = bool(selection.claimed_by)
@@ -197,7 +197,7 @@ class Pipeline:
         user may read.
         """
         if context.leaders_asked:
-            return QueryResult(share=NO_SHARE)
+            return QueryResult(partial_header=NO_PARTIAL_RESULT)
         if unique_values(selection, context):
             return await self._sorted_holders(selection, spec, context, sorting)
         found = await self._merged(selection, spec, context)

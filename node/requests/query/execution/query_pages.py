@@ -58,7 +58,7 @@ from .coalescing_offers import may_be_coalesced
 from .counts import can_move
 from .mirrored_pairs import GROWTH_MAX, mirrored_edge, mirrored_pair, stored_edge, stored_pair
 from .offsets import Skipped, check_offset, page_after
-from .partial_results import NO_SHARE
+from .partial_results import NO_PARTIAL_RESULT
 from .pipeline import Pipeline
 from .pipeline_types import (
     QueryContext,
@@ -286,7 +286,7 @@ class QueryService:
         if not call.cursor.skip:
             return Skipped(await self._pipeline.page(selection, spec, context), b"", 0)
         if context.leaders_asked:
-            return Skipped(QueryResult(share=NO_SHARE), b"", call.cursor.skip)
+            return Skipped(QueryResult(partial_header=NO_PARTIAL_RESULT), b"", call.cursor.skip)
         clock = scatter_gather.router.clock
         stop_at = skipping_until(clock, context.deadline)
         read = partial(self._pipeline.page, selection, context=context)
