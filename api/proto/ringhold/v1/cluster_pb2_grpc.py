@@ -109,7 +109,7 @@ class ClusterServicer(object):
 
     def BeginPurge(self, request, context):
         """BeginPurge begins to remove all deleted, overwritten and expired values from the files of all nodes. It fails with
-        PURGE_BLOCKED if a node is down, lacks disk space or keeps an earlier engine. It needs feature level 9.
+        PURGE_BLOCKED if a node is down, lacks disk space or keeps an earlier engine.
 
         Nothing is removed until ContinuePurge is called.
         buf:lint:ignore RPC_RESPONSE_STANDARD_NAME
