@@ -130,7 +130,7 @@ def partition_shortage(nodes: int, partitions: int) -> str:
     return (
         f"The cluster has {nodes} nodes, but its partitions give only {partitions} of them something to lead. "
         f"Use --partitions {recommended_partitions(nodes)}: create the cluster again while it has no data, "
-        "or reshard it as docs/operate/scale.md describes."
+        "or reshard it as docs/operate/disaster-recovery.md describes."
     )
 
 

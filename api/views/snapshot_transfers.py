@@ -1,6 +1,6 @@
 """Formats snapshot transfers (`copies` in the output) for `status` and the console.
 
-See docs/reference/rebalancing.md.
+See docs/operate/scale.md.
 """
 
 from collections import Counter

@@ -1,4 +1,4 @@
-"""Divides the memory of a node between its parts. See docs/operate/cores-and-memory.md.
+"""Divides the memory of a node between its parts. See docs/operate/capacity-planning.md.
 
 The parts count bytes of messages. Each such byte is in memory several times, so the shares add up to far less than the
 budget. `python -m benchmarks.stress.memory` checks them against the real size of the process.

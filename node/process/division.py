@@ -1,4 +1,4 @@
-"""Divides a machine between the processes of `serve --processes`. See docs/operate/cores-and-memory.md."""
+"""Divides a machine between the processes of `serve --processes`. See docs/operate/capacity-planning.md."""
 
 import os
 import secrets

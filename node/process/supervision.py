@@ -1,6 +1,6 @@
 """Runs the nodes of `serve --processes` as child processes: starts them, restarts them, and passes signals on.
 
-To an operator the supervisor looks like one node. See docs/operate/cores-and-memory.md.
+To an operator the supervisor looks like one node. See docs/operate/capacity-planning.md.
 """
 
 import asyncio

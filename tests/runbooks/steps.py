@@ -129,7 +129,7 @@ def heal(site: Site) -> None:
     site.hosts[2].run("systemctl kill --signal KILL ringhold")
     site.follow("scale.md", "Heal without waiting")
     assert site.members()["node-3"].node.vacated
-    site.follow("../reference/rebalancing.md", "When a vacated node returns")
+    site.follow("scale.md", "When a vacated node returns")
     returned = site.members()["node-3"]
     assert not returned.node.vacated
     assert returned.replicas > 20

@@ -18,9 +18,20 @@ STEP = re.compile(r"^\$ (.*\n(?:(?: {4}|>).*\n)*)((?:[^$].*\n)*)", re.MULTILINE)
 """A command and its output. Further lines of the command are indented, or have bash's prompt `>`."""
 
 
-def check_transcript(page: Path, node: NodeProcess, folder: Path) -> None:
-    """The commands run in `folder`, against a node instead of the default ports. Their output includes stderr."""
-    markdown = page.read_text().replace("50052", node.http.partition(":")[2])
+def section_of(page: Path, heading: str) -> str:
+    """The text under a heading of the second level, with its subsections."""
+    _, found, rest = page.read_text().partition(f"\n## {heading}\n")
+    assert found, f"{page} has no section {heading!r}"
+    return rest.partition("\n## ")[0]
+
+
+def check_transcript(page: Path, node: NodeProcess, folder: Path, *headings: str) -> None:
+    """The commands run in `folder`, against a node instead of the default ports. Their output includes stderr.
+
+    With `headings`, only the commands of those sections run.
+    """
+    markdown = "".join(section_of(page, heading) for heading in headings) or page.read_text()
+    markdown = markdown.replace("50052", node.http.partition(":")[2])
     with forking_ringhold() as programs:
         check_commands(markdown, folder, {**os.environ, "RINGHOLD_ENDPOINTS": node.grpc}, programs)
 

@@ -1,4 +1,4 @@
-"""The `ringhold backup` commands for continuous backups and standbys. See docs/operate/point-in-time-recovery.md."""
+"""The `ringhold backup` commands for continuous backups and standbys. See docs/operate/backup.md."""
 
 from typing import Annotated, NamedTuple
 

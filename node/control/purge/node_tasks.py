@@ -53,7 +53,7 @@ class NodeTasks:
         if kept := self._replica_set.kept_groups - {SYSTEM_GROUP}:  # no leader may ever replace them
             raise Obstacle(
                 f"keeps the records of a lost replica of partition {partition_of_group(min(kept))}: see "
-                "docs/operate/disaster-recovery.md#salvage-a-corrupt-replica. If it still does when `ringhold health` "
+                "docs/operate/lost-disks.md#salvage-a-corrupt-replica. If it still does when `ringhold health` "
                 "succeeds, remove the node and destroy its disk"
             )
         if self._scrubber.comparison.differences:

@@ -1,4 +1,4 @@
-"""The data directories of the processes of one machine. See docs/operate/cores-and-memory.md.
+"""The data directories of the processes of one machine. See docs/operate/capacity-planning.md.
 
 The first process has the data directory itself, so a single node becomes the first of several without moving a file.
 """

@@ -332,7 +332,8 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
 def test_the_runbook(target, tmp_path):
     """Each command of the restore prints what the page says."""
     shutil.copytree(FIXTURE, tmp_path, dirs_exist_ok=True)
-    check_transcript(ROOT / "docs" / "operate" / "backup.md", target, tmp_path)
+    page = ROOT / "docs" / "operate" / "backup.md"
+    check_transcript(page, target, tmp_path, "Restore a cluster", "Recover deleted or overwritten records")
 
 
 @pytest.mark.exhaustive

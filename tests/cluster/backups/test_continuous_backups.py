@@ -719,7 +719,7 @@ def test_the_first_format_of_points_is_restored(tmp_path, number):
 @pytest.mark.exhaustive
 def test_the_page_on_following(tmp_path):
     with one_node(tmp_path / "old", 4, "sqlite") as node:
-        check_transcript(PAGES / "point-in-time-recovery.md", node, tmp_path)
+        check_transcript(PAGES / "backup.md", node, tmp_path, "Point-in-time recovery (PITR)")
 
 
 @pytest.mark.exhaustive
@@ -734,7 +734,7 @@ def test_the_runbook_of_a_move(tmp_path, partitions):
             fill(client, 300)
             before = list(client.scan(prefix="user/"))
             check_commands(
-                (PAGES / "resharding.md").read_text(),
+                (PAGES / "disaster-recovery.md").read_text(),
                 tmp_path,
                 {**os.environ, "OLD": old.grpc, "NEW": new.grpc},
             )
@@ -745,7 +745,8 @@ def test_the_runbook_of_a_move(tmp_path, partitions):
 @pytest.mark.exhaustive
 def test_the_application_of_the_manual_follows_a_move(pair):
     """Its writes go to the old cluster, wait from the freeze until the promotion, and then go to the new cluster."""
-    (code,) = re.findall(r"^```python\n(.*?)^```", (PAGES / "resharding.md").read_text(), re.DOTALL | re.MULTILINE)
+    page = (PAGES / "disaster-recovery.md").read_text()
+    (code,) = re.findall(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     names = {}
     exec(code, names)
     clusters = names["Clusters"](pair.source, pair.target)

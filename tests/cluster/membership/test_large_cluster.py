@@ -31,7 +31,7 @@ pytestmark = pytest.mark.exhaustive
 
 HOSTS, PROCESSES = map(int, os.environ.get("LARGE_CLUSTER", "8x3").split("x"))
 PARTITIONS = 128 if HOSTS * PROCESSES > 20 else 32
-"""As docs/operate/scale.md advises."""
+"""As docs/operate/capacity-planning.md advises."""
 
 NODES_PER_CORE_MAX = 8
 PATIENCE = 1 if (HOSTS + 1) * PROCESSES / (os.cpu_count() or 1) <= NODES_PER_CORE_MAX else 6

@@ -377,7 +377,9 @@ def test_the_recommended_partitions_balance_the_leaders() -> None:
     for nodes in range(1, 101):
         average = recommended_partitions(nodes) / nodes
         assert ceil(average) <= 1.25 * average
-    page = (Path(__file__).parents[3] / "docs/operate/scale.md").read_text()
-    rows = re.findall(r"^\| (\d+) \| (\d+)\b", page.partition("| Maximum nodes |")[2], re.MULTILINE)
+    page = (Path(__file__).parents[3] / "docs/operate/capacity-planning.md").read_text()
+    rows = re.findall(
+        r"^\| (\d+) \| (\d+)\b", page.partition("| Maximum nodes |")[2].partition("\n\n")[0], re.MULTILINE
+    )
     assert len(rows) == 5
     assert all(recommended_partitions(int(nodes)) == int(partitions) for nodes, partitions in rows)
