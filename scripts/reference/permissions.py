@@ -26,7 +26,7 @@ SPECIAL_CHECKS = {
     "Auth/ChangeAccess": "`admin`, except to end your own console session",
     "Indexes/CreateIndex": "`index` on the name and `read` on the prefix; for a new index, also `write`",
     "Indexes/DropIndex": "`index` on the name and `read` on the prefix, "
-    "with [an exception for the keys' owners](access-control.md#index-permissions)",
+    "with [an exception for the keys' owners](../operate/security.md#index-permissions)",
     "Indexes/RebuildIndex": "`index` on the name, `read` on the old and new prefixes, and `write` on the new one",
     "Indexes/CancelRebuild": "`index` on the name and `read` on the prefix",
     "Usage/CountUsage": "`read` on some keys under the prefix",

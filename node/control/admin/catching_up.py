@@ -1,7 +1,7 @@
 """Decides whether this node's replicas count for their quorums, so that an orchestrator may stop another node.
 
 A node serves as a gateway long before that. An orchestrator stops the next node as soon as all others look healthy, so
-it must ask this instead. See docs/reference/kubernetes.md, "Readiness".
+it must ask this instead. See docs/operate/kubernetes.md, "Services and readiness".
 """
 
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""Enforces the rate limits of roles, with a token bucket for each user and limit. See docs/operate/security.md.
+"""Enforces the rate limits of roles, with a token bucket for each user and limit. See docs/operate/quotas.md.
 
 Each node counts for itself, so a request needs no other node to be admitted. A bucket holds one second of its rate. A
 larger request is admitted too and leaves a debt, because it could never be made otherwise.

@@ -50,8 +50,7 @@ def test_each_alert_fires_in_a_test_of_promtool() -> None:
 
 def test_each_reason_of_a_stalled_copy_has_its_advice() -> None:
     """The alert has the reason as a label."""
-    details = (ROOT / "docs/reference/failures.md").read_text()
-    entry = details.partition("## Stalled snapshot transfers")[2].partition("##")[0]
+    entry = (ROOT / RUNBOOK).read_text().partition("### A snapshot transfer is stalled")[2].partition("##")[0]
     assert re.findall(r"^\| `(\w+)`", entry, re.MULTILINE) == list(HoldReason)
 
 
