@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.documented_commands import command_lines, problem_of
 
-from ringhold import Admin, Client
+from ringhold import Admin, Client, __version__
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = [
@@ -16,6 +16,12 @@ PAGES = [
     ROOT / "tests" / "README.md",
     ROOT / "benchmarks" / "README.md",
 ]
+PRESENT_PAGES = [
+    page
+    for page in (ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md")))
+    if not page.name.startswith("upgrade") and page.name != "performance.md"
+]
+"""The manual without the pages on upgrades and measurements."""
 NO_COMMANDS = re.compile(r"`ringhold = \.`")
 """A line of setup.cfg."""
 
@@ -86,20 +92,39 @@ def test_every_page_is_listed() -> None:
     assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
 
 
+def releases_and_levels_in(text: str) -> list[str]:
+    """The numbered feature levels, and the releases other than this one. The tag of an image is no such mention."""
+    numbered = r"(?i)\blevels?\s+[1-9]\d*\b|(?<![\w.:])(?<!tested with )0\.\d+\.0\b(?!\.\d)"
+    return [found for found in re.findall(numbered, text) if found != __version__]
+
+
+def test_an_old_release_or_a_level_is_found() -> None:
+    assert releases_and_levels_in("0.2.0 or 0.10.0, or at\nlevel 3.") == ["0.2.0", "0.10.0", "level 3"]
+    assert releases_and_levels_in(f"{__version__}, ringhold:0.10.0, 127.0.0.1, 0.0.0.0 or a feature level") == []
+
+
+def test_the_manual_describes_this_release() -> None:
+    """Only upgrades and measurements name an old release or a feature level. That includes the generated pages."""
+    assert len(PRESENT_PAGES) > 40
+    assert [(page.name, found) for page in PRESENT_PAGES for found in releases_and_levels_in(page.read_text())] == []
+
+
 def test_guides_describe_a_new_cluster() -> None:
-    """Only upgrades and measurements name releases and feature levels. The tag of an image is no such mention."""
-    earlier = re.compile(
-        r"feature[\s-]+levels?\b|\blevel\s+[1-9]\b|storage\s+format\s+\d"
-        r"|(?<![\w.:])(?<!newTag: )(?<!tested with )0\.\d+\.0\b(?!\.\d)"
-        r"|\b(?:earlier|older|previous)\s+releases?\b",
-        re.IGNORECASE,
-    )
-    assert len(earlier.findall("0.2.0 or 0.10.0, or at\nlevel 3. Not ringhold:0.10.0, 127.0.0.1 or 0.0.0.0.")) == 3
-    exempt = {"upgrade.md", "upgrade-older.md", "performance.md"}
-    parts = {ROOT / "docs" / "guide", ROOT / "docs" / "operate"}
-    guides = [page for page in PAGES if page.parent in parts and page.name not in exempt]
-    assert len(guides) > 30
+    """The reference and the internals may explain how releases differ, but the guides and runbooks do not."""
+    earlier = re.compile(r"(?i)feature[\s-]+levels?\b|storage\s+format\s+\d|\b(?:earlier|older|previous)\s+releases?\b")
+    guides = [page for page in PRESENT_PAGES if page.parent.name in {"guide", "operate"}]
+    assert len(guides) > 20
     assert [(page.name, found) for page in guides for found in earlier.findall(page.read_text())] == []
+
+
+def test_the_internals_cite_source_paths_that_exist() -> None:
+    """A path counts as such if it starts with a top-level package, or with the directory of the tests."""
+    source_path = re.compile(r"`((?:api|core|gossip|integrations|node|ring|tests)/[\w/.]*)`")
+    cited = {
+        path for page in PAGES if page.parent.name == "internals" for path in source_path.findall(page.read_text())
+    }
+    assert len(cited) > 50
+    assert sorted(path for path in cited if not (ROOT / path).exists()) == []
 
 
 @pytest.mark.parametrize("kind", [Client, Admin])
