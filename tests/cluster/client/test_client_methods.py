@@ -38,7 +38,6 @@ GUIDES = (
     "queries",
     "models",
     "schema-migrations",
-    "aggregates",
     "patches",
     "shard-keys",
     "watches",
