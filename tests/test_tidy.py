@@ -146,7 +146,7 @@ TASK_OWNERS = (
     "api/bulk/",
     "node/cli/",
     "node/cluster/peers/network_transport.py",
-    "node/cluster/peers/raft_websocket.py",
+    "node/cluster/peers/peer_websocket.py",
     "node/requests/router/scatter.py",
     "api/client/_async/connections.py",
 )
@@ -162,7 +162,7 @@ EVERYWHERE = [
     Ban(
         r"\bimport_module\(|\b__import__\(",
         "import statements",
-        (*LAZY_NAMES, "api/cli/program.py", "tests/test_tidy.py", "tests/surface/"),
+        (*LAZY_NAMES, "api/cli/command_line.py", "tests/test_tidy.py", "tests/surface/"),
     ),
 ]
 IN_PRODUCT = [
@@ -262,7 +262,7 @@ ONE_WAY_TO_PAUSE = [
         # The generators of the last two wait for the network. They don't pause a computation.
         unless=(
             "core/language/slicing.py",
-            "node/cluster/peers/raft_websocket.py",
+            "node/cluster/peers/peer_websocket.py",
             "node/server/http2/header_frames.py",
         ),
     ),
@@ -454,7 +454,7 @@ def test_imported_distributions_are_required() -> None:
 INTERNALS = {
     "api/bulk/workbook_reader.py": "openpyxl",
     "api/bulk/xlsx.py": "openpyxl",
-    "api/cli/program.py": "typer",
+    "api/cli/command_line.py": "typer",
     "api/client/_collections/schema/models.py": "pydantic",
     "api/client/_collections/schema/encodings.py": "pydantic",
     "integrations/celery/backend.py": "celery",

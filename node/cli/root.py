@@ -1,6 +1,6 @@
 """The one `ringhold` program: the commands of a client, and those that run a node or work on its files."""
 
-from ...api.cli.program import CommandLine
+from ...api.cli.command_line import CommandLine
 
 NODE_COMMANDS = ("serve", "config", "doctor", "certs", "dev", "recover", "upgrade")
 """Each has a module of its name in commands/."""

@@ -23,7 +23,7 @@ from ..cluster.peers.dial_log import DialLog
 from ..cluster.peers.incarnations import Incarnations
 from ..cluster.peers.learned_addresses import GossipByLearnedAddresses, LearnedAddresses
 from ..cluster.peers.network_transport import NetworkTransport
-from ..cluster.peers.raft_websocket import frame_bytes_max_for
+from ..cluster.peers.peer_websocket import frame_bytes_max_for
 from ..cluster.peers.transport import Transport
 from ..config import NodeConfig
 from ..context import NodeSettings

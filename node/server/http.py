@@ -23,7 +23,7 @@ from ..cluster.membership.feature_levels import PIN_ROUTE
 from ..cluster.membership.formation import FORMATION_ROUTE, TOPOLOGY_ROUTE
 from ..cluster.membership.gossip_refusal_log import GossipRefusalLog
 from ..cluster.peers.learned_addresses import LearnedAddresses
-from ..cluster.peers.raft_websocket import RAFT_PATH
+from ..cluster.peers.peer_websocket import WEBSOCKET_PATH
 from ..cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 from ..node import RunningNode
 from .access.access_control import AccessControl
@@ -120,7 +120,7 @@ def require_certificates(cluster: str) -> Middleware:
             return web.Response(status=401, text="this node accepts only clients with a certificate\n")
         subject = Subject.find(uris_in(certificate))
         is_node = subject is not None and (subject.cluster, subject.kind) == (cluster, "node")
-        if not is_node and request.path.startswith((PATH_PREFIX, RAFT_PATH)):
+        if not is_node and request.path.startswith((PATH_PREFIX, WEBSOCKET_PATH)):
             return web.Response(status=403, text=f"this is only for nodes of the cluster {cluster}\n")
         return await handler(request)
 

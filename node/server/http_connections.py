@@ -23,7 +23,7 @@ from ...api.limits import KIB
 from ...core.wire.frames import PREAMBLE
 from ...gossip.http import SERVER_KEEPALIVE_S
 from ..base.memory_budget import MemoryBudget
-from ..cluster.peers.raft_websocket import RAFT_PATH
+from ..cluster.peers.peer_websocket import WEBSOCKET_PATH
 from .access.unix_users import PeerSocket
 from .admission.unchecked_bytes import UncheckedBytes
 from .direct.server import DirectServer
@@ -95,7 +95,7 @@ class HttpConnection(web.RequestHandler):
     def begin_requests(self, path: str) -> None:
         """Handle the first request. From now on each response waits until it is sent, except on Raft's WebSocket."""
         self._abort_after(None)
-        if self._socket is not None and path != RAFT_PATH:
+        if self._socket is not None and path != WEBSOCKET_PATH:
             self.has_requests = True
             self._socket.set_write_buffer_limits(high=1)
 
@@ -105,7 +105,7 @@ class HttpConnection(web.RequestHandler):
             body = request.content
             self._has_own_limit = lambda: not body.is_eof()
             self._unchecked.remove(self, body.total_bytes)
-        elif path == RAFT_PATH:
+        elif path == WEBSOCKET_PATH:
             self._has_own_limit = lambda: True
 
     def end_request(self, request: web.BaseRequest, path: str) -> None:

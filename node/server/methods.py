@@ -46,9 +46,9 @@ from ..requests.query.execution.query_pages import check_order_length, check_que
 from ..requests.query.planning.selection_ranges import check_lengths
 from ..requests.transactions.turns import check_key_count
 from . import earlier_clients, whole_cluster
-from .access import rights
+from .access import permission_checks
+from .access.permission_checks import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.purge_tokens import with_signed_token
-from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
 from .admission.request_limits import check_access_change, check_cluster_change
 from .distributed_storage_engine import SimpleService
@@ -148,9 +148,10 @@ OPERATIONS: Final = (
     Method(f"{KV}/Get", kv_pb2.GetRequest, lambda node: node.gateway.get, check=READS, batch_field="get"),
     # The index entries of a Set need no `check_lists`: only `Limits.check_indexes` reads them, up to the limit.
     identified_mutation(f"{KV}/Set", kv_pb2.SetRequest, lambda node: node.gateway.mutate,
-                        check=rights.check_write, batch_field="set", long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
+                        check=permission_checks.check_write, batch_field="set",
+                        long_list_reason=Reason.TOO_MANY_INDEX_ENTRIES),
     identified_mutation(f"{KV}/Delete", kv_pb2.DeleteRequest, lambda node: node.gateway.mutate,
-                        check=rights.check_write, batch_field="delete"),
+                        check=permission_checks.check_write, batch_field="delete"),
     identified_mutation(f"{KV}/Increment", kv_pb2.IncrementRequest, lambda node: node.gateway.mutate,
                         check=needs_for_key(Right.READ, Right.WRITE), batch_field="increment"),
     identified_mutation(f"{KV}/Touch", kv_pb2.TouchRequest, lambda node: node.gateway.mutate,
@@ -170,14 +171,14 @@ METHODS: Final = {method.name: method for method in (
            check=anybody, operation_checks=OPERATION_CHECKS, takes_user=True, takes_request_id=True, lane="batches",
            check_lists=check_batch, long_list_reason=Reason.BATCH_TOO_LARGE, for_0_11=earlier_clients.patch),
     identified_mutation(f"{KV}/Transact", kv_pb2.TransactRequest, lambda node: node.gateway.transact,
-                        check=rights.needs_for_transaction(OPERATION_CHECKS),
+                        check=permission_checks.needs_for_transaction(OPERATION_CHECKS),
                         check_lists=check_transaction_size, long_list_reason=Reason.TRANSACTION_INVALID,
                         for_0_11=earlier_clients.patch),
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: node.gateway.resolve,
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
            lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
-           check=rights.check_query, takes_user=True, lane="queries", later_lane="large_lookups",
+           check=permission_checks.check_query, takes_user=True, lane="queries", later_lane="large_lookups",
            unwrap=with_plain_match, check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
            check=needs_for_range(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
@@ -188,40 +189,42 @@ METHODS: Final = {method.name: method for method in (
              check_stock_request=whole_cluster.check_range),
     mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_matches, node.secrets),
-             check=rights.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
+             check=permission_checks.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
              check_lists=lambda request, limits: check_lengths(request.query, limits), unwrap=with_plain_query),
     Method(f"{KV}/ListIndexes", kv_pb2.ListIndexesRequest,
            lambda node: with_encrypted_tokens(lambda page, by, _: node.gateway.list_indexes(page, by), node.secrets),
            check=needs(Right.CLUSTER_VIEW), takes_user=True, lane="queries"),
     # A watch is checked again while it runs, and is limited by `watches_max`.
     Method(f"{KV}/Watch", kv_pb2.WatchRequest, lambda node: node.gateway.watches,
-           kind="watch", check=rights.check_watch, is_rate_limited=False),
+           kind="watch", check=permission_checks.check_watch, is_rate_limited=False),
 
     Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
-           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
+           check=permission_checks.needs_for_criteria(Right.READ), takes_user=True,
+           lane="queries", later_lane="large_lookups",
            check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
     # The tokens of Aggregate need no cipher: they have only keys with the prefix.
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
-           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
+           check=permission_checks.needs_for_criteria(Right.READ), takes_user=True,
+           lane="queries", later_lane="large_lookups",
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
     mutation(f"{QUERIES}/DeleteByCriteria", queries_pb2.DeleteByCriteriaRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_by_criteria, node.secrets),
              check_stock_request=whole_cluster.check_criteria,
-             check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries"),
+             check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="queries"),
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
-             check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
+             check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
              long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.
     identified_mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
-                        check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
+                        check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
                         check_lists=lambda request, _: check_order_length(request.order_by),
                         long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
 
     # Turns have no rate limit: their number depends on contention, and a refused EndTurn would block the waiters.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,
-           check=rights.check_turn, takes_user=True, is_rate_limited=False,
+           check=permission_checks.check_turn, takes_user=True, is_rate_limited=False,
            check_lists=check_key_count, long_list_reason=Reason.TRANSACTION_INVALID),
     Method(f"{TURNS}/EndTurn", turns_pb2.EndTurnRequest, lambda node: node.gateway.turns.end,
            check=anybody, takes_user=True, is_rate_limited=False),
@@ -254,21 +257,21 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{AUTH}/ListAccess", auth_pb2.ListAccessRequest, lambda node: node.access.list_access,
                    check=needs(Right.ADMIN)),
     administration(f"{AUTH}/ChangeAccess", auth_pb2.ChangeAccessRequest, lambda node: node.access.change_access,
-                   kind="change", check=rights.check_rules_change, can_create_users=True,
+                   kind="change", check=permission_checks.check_rules_change, can_create_users=True,
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
 
     Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
-           kind="change", check=rights.check_index_creation, lane="queries",
+           kind="change", check=permission_checks.check_index_creation, lane="queries",
            long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/ListDefinitions", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
            check=anybody, takes_user=True, lane="queries"),
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
-           check=rights.check_index_drop, lane="queries"),
+           check=permission_checks.check_index_drop, lane="queries"),
     Method(f"{INDEXES}/RebuildIndex", indexes_pb2.RebuildIndexRequest, lambda node: node.indexes.rebuild,
-           kind="change", check=rights.check_index_rebuild, lane="queries",
+           kind="change", check=permission_checks.check_index_rebuild, lane="queries",
            long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/CancelRebuild", indexes_pb2.CancelRebuildRequest, lambda node: node.indexes.cancel_rebuild,
-           kind="change", check=rights.check_index_rebuild, lane="queries"),
+           kind="change", check=permission_checks.check_index_rebuild, lane="queries"),
 
     administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
                    kind="change", check=needs(Right.BACKUP), check_stock_request=earlier_clients.refuse_backup),
@@ -305,9 +308,9 @@ METHODS: Final = {method.name: method for method in (
 
     # CountUsage counts only what the user may read. It has no lane, which would take a long count for overload.
     Method(f"{USAGE}/CountUsage", usage_pb2.CountUsageRequest, lambda node: node.gateway.usage.count,
-           check=rights.check_usage, takes_user=True),
+           check=permission_checks.check_usage, takes_user=True),
     administration(f"{USAGE}/ChangeQuota", usage_pb2.ChangeQuotaRequest, lambda node: node.quotas.change,
-                   kind="change", check=rights.check_quota, is_rate_limited=True),
+                   kind="change", check=permission_checks.check_quota, is_rate_limited=True),
     Method(f"{USAGE}/ListQuotas", usage_pb2.ListQuotasRequest, lambda node: node.quotas.list_quotas,
            check=anybody, takes_user=True),
 
@@ -317,7 +320,7 @@ METHODS: Final = {method.name: method for method in (
     identified_mutation(f"{SIMPLE}/Delete", engine_pb2.DeleteRequest, lambda node: SimpleService(node.gateway).delete,
                         check=WRITES),
     Method(f"{SIMPLE}/GetByIndex", engine_pb2.GetByIndexRequest, lambda node: SimpleService(node.gateway).get_by_index,
-           check=lambda user, request: rights.require(user, Right.QUERY, request.index.encode()),
+           check=lambda user, request: permission_checks.require(user, Right.QUERY, request.index.encode()),
            takes_user=True, lane="queries", later_lane="large_lookups"),
 )}
 # fmt: on

@@ -11,7 +11,7 @@ from ...ring.access import Permissions, Right
 from ..base.runtime.reclaiming import drop_tracebacks
 from ..base.runtime.slices import ITEM_WORK, Slice
 from ..requests.watch.streams import WatchStream
-from .access.rights import keep_allowed
+from .access.permission_checks import keep_allowed
 from .admission.unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0

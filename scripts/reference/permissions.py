@@ -2,7 +2,7 @@
 
 from inspect import getclosurevars
 
-from ringhold.node.server.access.rights import AccessPolicy, Check, anybody
+from ringhold.node.server.access.permission_checks import AccessPolicy, Check, anybody
 
 from . import Undescribed
 
@@ -12,7 +12,7 @@ SCOPE_BY_FACTORY = {
     "needs_for_range": " on one prefix that covers the range",
     "needs_for_criteria": " on the prefix",
 }
-"""The functions of access/rights.py that build a check from a list of permissions."""
+"""The functions of access/permission_checks.py that build a check from a list of permissions."""
 
 SPECIAL_CHECKS = {
     "KV/Set": "`write` on the key; `read` for `return_previous`",

@@ -19,7 +19,7 @@ from ringhold.core.wire.access import operations_of
 from ringhold.node.cluster.replication import instant_sweeper
 from ringhold.node.control.backups.leader import BackupLeader
 from ringhold.node.control.backups.pages import BackupPageReader
-from ringhold.node.state.statemachine import instants
+from ringhold.node.state.statemachine import consistent_snapshots
 from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.access import AccessRules
 
@@ -117,7 +117,7 @@ async def test_a_node_may_die_at_each_step(step, victim, silently, monkeypatch):
 @virtual_time
 async def test_an_instant_outlives_all_processes_and_ends_with_its_lease(monkeypatch):
     """It has the records of its moment, also by prefix, and then frees its space."""
-    monkeypatch.setattr(instants, "STEP_ROWS_MAX", 2)
+    monkeypatch.setattr(consistent_snapshots, "STEP_ROWS_MAX", 2)
     async with cluster(1) as made:
         await load(made.node(0))
         begun = await begin(made.node(0), lease_ms=10_000)
@@ -144,7 +144,7 @@ async def test_instants_are_limited_in_number_and_on_a_full_disk():
     """A retry replaces its instant. A full disk ends only one that takes space."""
     async with cluster(1) as made:
         node = made.node(0)
-        await put(node, b"k", bytes(instants.FULL_DISK_BYTES_MAX))
+        await put(node, b"k", bytes(consistent_snapshots.FULL_DISK_BYTES_MAX))
         large = await begin(node)
         await remove(node, b"k")
         for number in (1, 2, 3, 3):

@@ -19,7 +19,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.cluster.peers.exchange import RequestLost
 from ringhold.node.control.backups.leader import BackupLeader
-from ringhold.node.state.statemachine import instants, journals
+from ringhold.node.state.statemachine import consistent_snapshots, journals
 from ringhold.node.state.statemachine.modes import SLOTS_MAX
 from ringhold.node.state.storage.keyspace import Kind
 from ringhold.ring.topology import partition_of_group
@@ -165,7 +165,7 @@ async def test_a_gateway_may_die_while_it_changes_the_mode(reached, kind, step, 
 async def test_a_journal_that_ends_leaves_no_rows(cause, monkeypatch):
     """Its next point fails, so that the follower knows of the gap."""
     monkeypatch.setattr(journals, "INTERVALS_MAX", 0)
-    monkeypatch.setattr(instants, "FULL_DISK_BYTES_MAX", 1)
+    monkeypatch.setattr(consistent_snapshots, "FULL_DISK_BYTES_MAX", 1)
     async with cluster(1) as made:
         node = made.node(0)
 

@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.core.wire.access import message_of
 from ringhold.node.control.indexes import permissions
 from ringhold.node.control.indexes.service import describe
-from ringhold.node.server.access.rights import check_index_creation
+from ringhold.node.server.access.permission_checks import check_index_creation
 from ringhold.node.state.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
 from ringhold.ring.access import Grant, Permissions, Right, Role, User
 

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
-from ringhold.api.cli.program import CommandLineError
+from ringhold.api.cli.command_line import CommandLineError
 from ringhold.node.cli import root
 
 FENCED = re.compile(r"^ *```(\w*)\n(.*?)^ *```", re.DOTALL | re.MULTILINE)

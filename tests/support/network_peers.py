@@ -31,7 +31,7 @@ from ringhold.node.cluster.peers.dial_log import DialLog
 from ringhold.node.cluster.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
 from ringhold.node.cluster.peers.network_transport import NetworkTransport
 from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.cluster.peers.raft_websocket import KIND_PARAMETER, RAFT_PATH
+from ringhold.node.cluster.peers.peer_websocket import KIND_PARAMETER, WEBSOCKET_PATH
 from ringhold.node.cluster.peers.streams import NoHello
 from ringhold.node.cluster.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.state.own_records.reported_positions import ReportedPositions
@@ -273,7 +273,7 @@ class SocketCall:
     async def connect(self) -> ClientWebSocketResponse:
         if self.socket is None:
             self.socket = await self._client.ws_connect(
-                f"http://{self._address}{RAFT_PATH}", params=self._params, autoclose=False
+                f"http://{self._address}{WEBSOCKET_PATH}", params=self._params, autoclose=False
             )
         return self.socket
 

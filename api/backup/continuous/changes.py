@@ -14,7 +14,7 @@ from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged
 from ..workers import parallel_map
-from .points import MERGED_CHUNK, BackupPoint, PointId, changes_name, points_among
+from .restore_points import MERGED_CHUNK, BackupPoint, PointId, changes_name, points_among
 from .series import point_named, series_named
 from .spool import Spool
 from .timeline import Series

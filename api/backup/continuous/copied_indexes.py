@@ -17,7 +17,7 @@ from ...errors import format_key
 from ..contents import ArchivedIndex
 from ..index_creation import create_archived_index
 from ..retrier import Retrier
-from .points import BackupPoint
+from .restore_points import BackupPoint
 
 
 def ready_indexes(point: BackupPoint) -> list[ArchivedIndex]:

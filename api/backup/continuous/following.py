@@ -49,7 +49,7 @@ from .pacing import (
     pause_after_gap_s,
     time_of_point,
 )
-from .points import BackupPoint, PointId, PointSegment, SeriesHead
+from .restore_points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
 from .slots import check_slot_name, default_slot, end_journals, is_slot_of_another

@@ -17,7 +17,7 @@ from ..workers import BackupEvents
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .moments import time_text
-from .points import BackupPoint
+from .restore_points import BackupPoint
 from .series import newest_points
 from .slots import lacks_slot
 from .tickets import FreezeTicket, SourceTime

@@ -21,7 +21,7 @@ from ..workers import BackupEvents
 from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
-from .points import BackupPoint, PlannedMove
+from .restore_points import BackupPoint, PlannedMove
 from .series import newest_point_after, newest_points
 from .standby import Standby
 

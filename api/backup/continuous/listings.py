@@ -14,7 +14,7 @@ from ..destination import BackupDestination, BackupFiles
 from ..errors import BackupDamaged, BackupTooNew, FileInArchive, WrongBackupKey
 from ..origins import readable_manifest
 from ..workers import parallel_map
-from .points import PointId, SeriesHead, changes_name, points_among
+from .restore_points import PointId, SeriesHead, changes_name, points_among
 from .series import point_named, series_ids, series_named
 from .timeline import Base, ChosenState, Listing, Series, Timeline, timeline_of
 

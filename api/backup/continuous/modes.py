@@ -18,7 +18,7 @@ from ringhold.core.wire.restore_positions import TtlMode
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused
-from .points import BackupPoint, PlannedMove
+from .restore_points import BackupPoint, PlannedMove
 
 
 class WholePoint(msgspec.Struct, frozen=True):

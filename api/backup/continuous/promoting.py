@@ -27,8 +27,8 @@ from ..workers import BackupEvents
 from .copied_access import note_own_access
 from .copied_indexes import digest_of
 from .modes import next_mode
-from .points import BackupPoint
 from .promotion_plans import PromotionPlanner, revival_texts
+from .restore_points import BackupPoint
 from .standby import Standby
 
 BUILD_POLL_S = 0.2

@@ -37,7 +37,7 @@ from .copied_access import plan_access
 from .listings import TimelineReader
 from .modes import StandbyPosition, WholePoint, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
-from .points import BackupPoint
+from .restore_points import BackupPoint
 from .series import newest_points, point_named
 from .spool import Spool
 from .standby import Standby

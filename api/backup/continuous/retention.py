@@ -22,7 +22,7 @@ from ..origins import readable_manifest
 from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, describe_backup, list_backups
 from ..workers import parallel_map
 from .listings import TimelineReader
-from .points import PointId, SeriesHead, SeriesSummary
+from .restore_points import PointId, SeriesHead, SeriesSummary
 from .series import series_named
 from .timeline import Series, State
 

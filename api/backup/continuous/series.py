@@ -11,7 +11,7 @@ from ..contents import POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, Archiv
 from ..destination import BackupDestination, FolderFiles
 from ..errors import BackupDamaged
 from ..stores import StoredFile
-from .points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, points_among
+from .restore_points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, points_among
 
 
 class SeriesFiles(FolderFiles):

@@ -6,7 +6,7 @@ from ...limits import MIB
 from ..contents import RECORD_ENCODER, SERIES_HEAD, SERIES_PREFIX, ArchivedRecord, encode_chunk
 from ..creating import CHUNK_BYTES, next_id
 from ..destination import BackupDestination
-from .points import MERGED_CHUNK, BackupPoint, PointId, SeriesHead, SeriesSummary, changes_name
+from .restore_points import MERGED_CHUNK, BackupPoint, PointId, SeriesHead, SeriesSummary, changes_name
 from .series import series_ids, series_named
 
 SERIES_FILES = 900

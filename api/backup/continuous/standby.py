@@ -52,7 +52,7 @@ from .copied_indexes import CopiedIndexes, digest_of, ready_indexes
 from .listings import TimelineReader
 from .modes import StandbyPosition, WholePoint, next_mode
 from .moments import time_text
-from .points import BackupPoint
+from .restore_points import BackupPoint
 from .spool import Spool
 from .states import PointChain, chain_to, is_live
 

@@ -17,7 +17,7 @@ from .changes import ChangesReader
 from .listings import TimelineReader
 from .moments import LATEST_MS, time_text
 from .pacing import BEHIND_MS_MAX
-from .points import BackupPoint, PointId
+from .restore_points import BackupPoint, PointId
 from .series import point_named
 from .spool import Spool
 from .timeline import EARLY_MS_MAX, doubts_about

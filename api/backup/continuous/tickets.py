@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from ..errors import InvalidBackupOptions
-from .points import BackupPoint
+from .restore_points import BackupPoint
 
 TICKET = re.compile(r"([0-9a-f]{16}(?:-[0-9]{1,19}){2}(?:-[0-9]{1,13}){4})-([0-9a-f]{4})")
 """The fields of FreezeTicket in their order, joined by hyphens, and a checksum."""

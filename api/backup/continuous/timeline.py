@@ -16,7 +16,7 @@ from ..contents import BackupManifest
 from ..errors import BackupDamaged, BackupNotFound, InvalidBackupOptions
 from ..origins import has_replaced
 from .moments import LATEST_MS, time_text
-from .points import PointId, SeriesHead
+from .restore_points import PointId, SeriesHead
 
 EARLY_MS_MAX = 60_000
 """How much older than the time that was asked for a state may be, beyond the interval of its restore points."""

@@ -24,7 +24,7 @@ from ringhold.gossip.cluster_secrets import ClusterSecrets, NotAuthenticated, is
 
 from ...base.tls.node_tls import NodeTls, subject_of_caller
 from .learned_addresses import LearnedAddresses
-from .raft_websocket import FRAME_BYTES_MAX
+from .peer_websocket import FRAME_BYTES_MAX
 from .streams import AcceptedStream, ByteStream, read_in_handshake
 
 CHALLENGE_BYTES = 32

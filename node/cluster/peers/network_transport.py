@@ -38,7 +38,7 @@ from .dial_log import DialLog
 from .grpc_snapshots import SnapshotSenders, fetch_chunks
 from .incarnations import Incarnations, incarnation_of, reason_why_impossible
 from .peer_methods import ByteCall, PeerMethod, call_peer, peer_service
-from .raft_websocket import CLOSE_S_MAX, RaftWebSocket, connect, make_client_session, raft_route
+from .peer_websocket import CLOSE_S_MAX, PeerWebSocket, connect, make_client_session, websocket_route
 from .streams import (
     STREAM_ERRORS,
     AcceptedStream,
@@ -266,9 +266,9 @@ class NetworkTransport:
 
     def route(self) -> RouteDef:
         """The route of the WebSockets, for the HTTP server."""
-        return raft_route(self.accept_raft, self._frame_bytes_max)
+        return websocket_route(self.accept_raft, self._frame_bytes_max)
 
-    async def accept_raft(self, socket: RaftWebSocket) -> None:
+    async def accept_raft(self, socket: PeerWebSocket) -> None:
         """Serve a WebSocket of any kind that a peer has opened. Returns when either side has ended it."""
         if socket.kind == Frame.__name__:
             await self._accept(socket, Frame, self._run_requests)
@@ -334,7 +334,7 @@ class NetworkTransport:
                 self._check_hello(opening.hello, expected_id=None)
                 self._authenticator.check_certificate(accepted, self._addresses[opening.hello.node_id].name)
                 self._accept_incarnation(opening.hello)
-                if isinstance(accepted, RaftWebSocket):
+                if isinstance(accepted, PeerWebSocket):
                     accepted.set_authenticated()
                 await opening.answer(accepted, self._hello(opening.hello.node_id))
             return opening
@@ -372,7 +372,7 @@ class NetworkTransport:
             ):
                 tasks.create_task(self._keep_open(peer_id, kind.__name__, at, open_stream))
 
-    def _connect(self, name: str, kind: str, target: str) -> AbstractAsyncContextManager[RaftWebSocket]:
+    def _connect(self, name: str, kind: str, target: str) -> AbstractAsyncContextManager[PeerWebSocket]:
         tls = self._tls.http_to_node(name) if self._tls else None
         return connect(self._http_client, target, tls, self._authenticator.timeout_factor, kind, self._frame_bytes_max)
 
@@ -421,7 +421,7 @@ class NetworkTransport:
         """Open a stream, exchange hellos, and run it until it ends."""
         async with open_call(target) as call:
             hello = await self._exchange_hellos(call, kind.__name__, peer_id)
-            if isinstance(call, RaftWebSocket):
+            if isinstance(call, PeerWebSocket):
                 await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
             else:
                 await self._open_tethered(call, kind, peer_id, run)

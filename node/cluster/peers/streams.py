@@ -20,7 +20,7 @@ from ringhold.gossip.cluster_secrets import NotAuthenticated
 
 from ...state.own_records.starts import ProcessIncarnation
 from ...state.raft.validation import InvalidMessage
-from .raft_websocket import RaftWebSocket
+from .peer_websocket import PeerWebSocket
 from .transport import FrameKind, SessionEnded
 
 STREAM_ERRORS = (grpc.RpcError, grpc.aio.BaseError, asyncio.InvalidStateError, ConnectionError)
@@ -42,7 +42,7 @@ Written_contra = TypeVar("Written_contra", Frame, RaftFrame, Heartbeat, contrava
 
 
 class ByteStream(Protocol):
-    """The common interface of gRPC streams, on both sides, and of `RaftWebSocket`."""
+    """The common interface of gRPC streams, on both sides, and of `PeerWebSocket`."""
 
     async def write(self, message: bytes, /) -> None: ...
     async def read(self) -> object:
@@ -75,7 +75,7 @@ class MessageStream(Generic[Message]):
     def __init__(self, stream: ByteStream, kind: type[Message]) -> None:
         self._stream = stream
         self._kind: type[Message] = kind
-        self.socket = stream if isinstance(stream, RaftWebSocket) else None
+        self.socket = stream if isinstance(stream, PeerWebSocket) else None
         """The stream if it is a WebSocket, which alone can be written to without waiting."""
 
     async def write(self, message: Message, /) -> None:

@@ -30,6 +30,7 @@ from ...state.storage.engine import Engine
 from .applier import Applier, ApplierConfig, EntryObserver
 from .client_activity import ClientActivity
 from .command_latency import CommandLatency
+from .consistent_snapshot_sweeper import InstantSweeper
 from .disk_health import DiskHealth
 from .events import (
     ApplyingFailed,
@@ -47,7 +48,6 @@ from .groups import Groups
 from .heartbeats import Heartbeats
 from .history_sweeper import HistorySweeper
 from .inbox import RaftInbox
-from .instant_sweeper import InstantSweeper
 from .leader_transfer import (
     CONGESTED_S,
     DISK_FULL,

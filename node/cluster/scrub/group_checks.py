@@ -17,12 +17,12 @@ from ringhold.core.language.slicing import Sliced
 
 from ...base.runtime.slices import Slice
 from ...state.statemachine.catalog import Outline, decode_catalog, load_copy
+from ...state.statemachine.consistent_snapshots import decode_preserved
 from ...state.statemachine.cost import ROW_WORK, SLICE_WORK_MAX, checking_work
 from ...state.statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ...state.statemachine.encoding import DERIVED, SIZE_BYTES, split_expiry
 from ...state.statemachine.history import decode_change
 from ...state.statemachine.index_rows import decode_postponed, is_postponed
-from ...state.statemachine.instants import decode_preserved
 from ...state.statemachine.parts import decode_decision, decode_part
 from ...state.statemachine.sizes import ENTRIES_AT
 from ...state.statemachine.stored_names import public_name

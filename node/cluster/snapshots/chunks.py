@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, Snapsho
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 
 from ...state.raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
-from ...state.statemachine.instants import LISTED_MAX
+from ...state.statemachine.consistent_snapshots import LISTED_MAX
 from ...state.storage.checksums import Damaged, decode_message, verify_rows
 from ...state.storage.engine import KeyRange, Reader, Row, WriteBatch
 from ...state.storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range, prefix

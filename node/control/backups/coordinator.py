@@ -28,7 +28,7 @@ from ...cluster.peers.exchange import RequestLost
 from ...context import NodeContext
 from ...requests.router.failures import PEER_ERRORS
 from ...state.statemachine.backup_commands import INSTANT_BYTES
-from ...state.statemachine.instants import INSTANTS_MAX
+from ...state.statemachine.consistent_snapshots import INSTANTS_MAX
 from ...state.statemachine.journals import JOURNALS_MAX
 from .calls import GROUPS_AT_ONCE, BackupPeers, decode_reply, for_groups
 from .leader import STRETCH_MAX, UNRENEWED_STRETCH_MAX, committed_by_group

@@ -15,7 +15,7 @@ from ...cluster.replication.pending import only_copy_damaged
 from ...cluster.replication.replicas import ReplicaSet
 from ...cluster.snapshots.throttle import SnapshotThrottle
 from ...context import NodeContext
-from ...state.statemachine.instants import ReadStep
+from ...state.statemachine.consistent_snapshots import ReadStep
 from ...state.statemachine.records import RecordStateMachine
 from ...state.storage.checksums import Damaged
 

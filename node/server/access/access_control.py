@@ -20,9 +20,9 @@ from ...base.runtime.log_limit import LogRateLimit
 from ...cluster.peers.unauthenticated_callers import host_of
 from .authentication import Authentication, token_id
 from .caller import Caller
+from .permission_checks import AccessPolicy, denial_of
 from .rate_limits import RateLimits
 from .reserved_names import ReservedNames
-from .rights import AccessPolicy, denial_of
 from .trust import Trust
 
 AUDITED_WHOLE_BYTES_MAX = 4 * KIB

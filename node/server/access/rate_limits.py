@@ -17,7 +17,7 @@ from ringhold.core.wire.transactions import keys_of_transaction
 from ringhold.ring.access import AccessRules, Permissions
 
 from ...base.runtime.clock import Clock
-from .rights import AccessPolicy
+from .permission_checks import AccessPolicy
 
 REQUESTS, WRITTEN_BYTES = "requests", "written_bytes"
 

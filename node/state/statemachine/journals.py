@@ -13,10 +13,10 @@ from ringhold.api.proto.ringhold.v1.backups_pb2 import PartitionAtInstant
 from ..storage.checksums import verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import preserved_key
-from . import instants
+from . import consistent_snapshots
+from .consistent_snapshots import ABSENT, LISTED_MAX, ReadStep, is_cut, is_same_request, sweep_rows
 from .cost import ROW_WORK
 from .encoding import NUMBER_BYTES, without_derived
-from .instants import ABSENT, LISTED_MAX, ReadStep, is_cut, is_same_request, sweep_rows
 from .staged import StagedBatch
 
 JOURNALS_MAX = 4
@@ -110,11 +110,11 @@ class Journals:
         assert journal.first <= interval < journal.current, "the rows of this interval may still change"
         prefix = self._stored_key(journal, start_of(interval))
         stop = self._stored_key(journal, start_of(interval + 1))
-        limit = instants.STEP_ROWS_MAX
-        found = engine.scan(prefix + after + b"\x00", stop, limit=limit, bytes_max=instants.STEP_BYTES_MAX)
+        limit = consistent_snapshots.STEP_ROWS_MAX
+        found = engine.scan(prefix + after + b"\x00", stop, limit=limit, bytes_max=consistent_snapshots.STEP_BYTES_MAX)
         keys = [place[len(prefix) :] for place, _ in found]
         rows = without_derived([verify_checksum(stored) for _, stored in found])
-        next_after = keys[-1] if is_cut(found, limit, instants.STEP_BYTES_MAX) else b""
+        next_after = keys[-1] if is_cut(found, limit, consistent_snapshots.STEP_BYTES_MAX) else b""
         return ReadStep(keys, rows, next_after, sum(map(len, keys)) + sum([len(stored) for _, stored in found]))
 
     def _stored_key(self, journal: Journal, interval_and_key: bytes) -> bytes:
@@ -187,7 +187,7 @@ def has_dropped_rows(journal: Journal) -> bool:
 
 
 def is_over(journal: Journal, log_time_ms: int, is_disk_full: bool) -> bool:
-    is_large = journal.earlier_bytes + journal.current_bytes >= instants.FULL_DISK_BYTES_MAX
+    is_large = journal.earlier_bytes + journal.current_bytes >= consistent_snapshots.FULL_DISK_BYTES_MAX
     return journal.until_ms <= log_time_ms or (is_disk_full and is_large)
 
 

@@ -48,6 +48,7 @@ from .anchor_notes import note_keys, record_note, with_first_anchor
 from .branches import NAMED_BYTES_MAX, NO_EFFECT, Branches, Evaluate
 from .bulk_restore import BulkRestore
 from .claims import StoredClaims
+from .consistent_snapshots import ConsistentSnapshots
 from .contract import advance, stage_state
 from .cost import UNCHARGED_BYTES_MAX
 from .declared_indexes import DeclaredIndexes
@@ -79,7 +80,6 @@ from .evaluation import PlainOperation, Refused, to_plain_operation
 from .expiry import ExpiryIndex, as_live, expiry_after_write, expiry_time_ms
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
-from .instants import ConsistentSnapshots
 from .journals import Journals
 from .locks import Wanted, wanted_locks
 from .modes import adopt_mode, is_refused

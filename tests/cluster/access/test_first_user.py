@@ -13,7 +13,7 @@ from ringhold import Client
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.core.wire.channels import open_channel
 from ringhold.core.wire.status import from_rpc_error
-from ringhold.node.cluster.peers.raft_websocket import RAFT_PATH
+from ringhold.node.cluster.peers.peer_websocket import WEBSOCKET_PATH
 
 pytestmark = pytest.mark.exhaustive
 
@@ -52,7 +52,7 @@ async def test_a_node_that_has_missed_the_first_user_serves_nobody(tmp_path: Pat
     async with AsyncExitStack() as stack:
         relays = [await stack.enter_async_context(relay_to(int(node.http.split(":")[1]))) for node in nodes]
         for relay in relays:
-            relay.spared = f"{RAFT_PATH}?kind=Heartbeat".encode()
+            relay.spared = f"{WEBSOCKET_PATH}?kind=Heartbeat".encode()
         addresses = [f"127.0.0.1:{relay.port}" for relay in relays]
         for node, address in zip(nodes, addresses, strict=True):
             forming = ["--seeds", ",".join(addresses), "--bootstrap-expect", "3", "--partitions", "2"]

@@ -87,7 +87,15 @@ from ringhold.node.state.raft.replica import Replica
 from ringhold.node.state.raft.support import Support, SupportFor
 from ringhold.node.state.reading import queries
 from ringhold.node.state.reading.assumed_indexes import check_assumed
-from ringhold.node.state.statemachine import branches, history, instants, journals, operations, patches, records
+from ringhold.node.state.statemachine import (
+    branches,
+    consistent_snapshots,
+    history,
+    journals,
+    operations,
+    patches,
+    records,
+)
 from ringhold.node.state.statemachine.branches import Branches
 from ringhold.node.state.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.state.statemachine.dedupe import DedupeTable
@@ -190,9 +198,9 @@ HISTORY_RECORD = method(History.record)
 HOLDS_RELEASE = method(Holds.release)
 INCARNATIONS_JUDGE = method(Incarnations.judge)
 INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
-INSTANTS_PRESERVE = method(instants.ConsistentSnapshots.preserve)
-INSTANTS_STEP_ROWS_MAX = constant(instants, "STEP_ROWS_MAX")
-INSTANTS_SWEPT_ROWS_MAX = constant(instants, "SWEPT_ROWS_MAX")
+INSTANTS_PRESERVE = method(consistent_snapshots.ConsistentSnapshots.preserve)
+INSTANTS_STEP_ROWS_MAX = constant(consistent_snapshots, "STEP_ROWS_MAX")
+INSTANTS_SWEPT_ROWS_MAX = constant(consistent_snapshots, "SWEPT_ROWS_MAX")
 JOURNALS_NOTE = method(journals.Journals.note)
 INDEX_QUERY_BOUNDS_AFTER = used_by(index_pages, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ringhold.node.server.access.rights import AccessPolicy
+from ringhold.node.server.access.permission_checks import AccessPolicy
 from ringhold.node.server.methods import METHODS
 from scripts.reference import Undescribed, chart_settings, errors, log_events, metrics, pages, permissions
 from scripts.reference.shared_rows import Row, shared_rows

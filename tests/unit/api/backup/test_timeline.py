@@ -20,7 +20,7 @@ from ringhold.api.backup import creating, pins, retention
 from ringhold.api.backup.contents import POINT_NAME
 from ringhold.api.backup.continuous import following, pacing, series_writer
 from ringhold.api.backup.continuous.moments import LATEST_MS, parse_moment, time_ms_of
-from ringhold.api.backup.continuous.points import MERGED_CHUNK, PointId
+from ringhold.api.backup.continuous.restore_points import MERGED_CHUNK, PointId
 from ringhold.api.backup.continuous.series import newest_point_after
 from ringhold.api.backup.continuous.states import chain_at, check_no_later_points
 from ringhold.api.views.backups import backups_view

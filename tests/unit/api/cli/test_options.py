@@ -8,8 +8,8 @@ import typer
 from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, fake_cluster
 
+from ringhold.api.cli.command_line import CommandLineError
 from ringhold.api.cli.parsers import OVERRIDABLE
-from ringhold.api.cli.program import CommandLineError
 from ringhold.node.cli.root import PROGRAM
 
 

@@ -8,7 +8,7 @@ import typer
 from support.command_line import runner_for
 from support.fake_server import fake_cluster
 
-from ringhold.api.cli import program
+from ringhold.api.cli import command_line
 from ringhold.api.cli.plain_values import PlainValues
 from ringhold.node.cli.root import PROGRAM
 
@@ -60,7 +60,7 @@ def test_help_and_usage_errors_are_those_of_the_whole_parser(monkeypatch, capsys
     names = list(PROGRAM.parser_for(None).commands)
     lines = [line for name in names for line in ([name, "--help"], ["-o", "json", name, "--nothing"])]
     alone = [ringhold(*line) for line in lines]
-    monkeypatch.setattr(program, "command_name", lambda _: None)
+    monkeypatch.setattr(command_line, "command_name", lambda _: None)
     assert [ringhold(*line) for line in lines] == alone
 
 

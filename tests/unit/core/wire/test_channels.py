@@ -18,8 +18,8 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._transport.channels import channel_options
 from ringhold.api.limits import Limits
 from ringhold.core.wire.channels import Options, keepalive, open_async_channel
-from ringhold.node.cluster.peers import grpc_snapshots, network_transport, raft_websocket
-from ringhold.node.cluster.peers.raft_websocket import RaftWebSocket, connect, make_client_session, raft_route
+from ringhold.node.cluster.peers import grpc_snapshots, network_transport, peer_websocket
+from ringhold.node.cluster.peers.peer_websocket import PeerWebSocket, connect, make_client_session, websocket_route
 from ringhold.node.process.servers import make_grpc_server
 
 PROXY_VARIABLES = ("http_proxy", "https_proxy", "grpc_proxy", "HTTP_PROXY", "HTTPS_PROXY")
@@ -156,14 +156,14 @@ async def test_the_server_detects_a_dead_client() -> None:
 
 async def test_both_ends_of_a_raft_websocket_detect_a_dead_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     """The WebSocket has pings of its own."""
-    monkeypatch.setattr(raft_websocket, "PING_S", 0.2)
+    monkeypatch.setattr(peer_websocket, "PING_S", 0.2)
     ended = asyncio.Event()
 
-    async def live(accepted: RaftWebSocket) -> None:
+    async def live(accepted: PeerWebSocket) -> None:
         assert await accepted.read() is None
         ended.set()
 
-    runner, address = await serve_http([raft_route(live)])
+    runner, address = await serve_http([websocket_route(live)])
     try:
         async with (
             asyncio.timeout(10),

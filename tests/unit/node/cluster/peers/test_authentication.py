@@ -24,7 +24,7 @@ from ringhold.gossip.cluster_secrets import NotAuthenticated
 from ringhold.node.base.runtime.clock import BootClock
 from ringhold.node.cluster.peers.authentication import CHALLENGE_BYTES, HELLO_BYTES_MAX, PROOF_BYTES
 from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.cluster.peers.raft_websocket import OPENING_BYTES_MAX, RAFT_PATH
+from ringhold.node.cluster.peers.peer_websocket import OPENING_BYTES_MAX, WEBSOCKET_PATH
 from ringhold.node.cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 
 A_TO_B = Hello(cluster_id="c1", node_id="a", target_node_id="b", generation=1, nonce=7)
@@ -99,7 +99,7 @@ async def test_a_stream_that_begins_with_junk_is_refused(method: PeerMethod, jun
 async def test_a_stranger_can_not_make_a_node_buffer_a_message() -> None:
     """The Raft WebSocket of a caller that announces a large message is closed after the first few bytes of it."""
     async with node_b() as (b, _), ClientSession() as client:
-        socket = await client.ws_connect(f"http://{b.address.http}{RAFT_PATH}")
+        socket = await client.ws_connect(f"http://{b.address.http}{WEBSOCKET_PATH}")
         assert (await socket.receive()).type is WSMsgType.BINARY
         header = b"\x82\xff" + (1_000_000).to_bytes(8, "big") + bytes(4)
         socket._writer.transport.write(header + bytes(OPENING_BYTES_MAX))

@@ -30,15 +30,15 @@ from support.network_peers import (
 from support.polling import poll_until
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame
-from ringhold.node.cluster.peers import network_transport, raft_websocket
+from ringhold.node.cluster.peers import network_transport, peer_websocket
 from ringhold.node.cluster.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.cluster.peers.peer_methods import PeerMethod, call_peer, peer_service
-from ringhold.node.cluster.peers.raft_websocket import (
+from ringhold.node.cluster.peers.peer_websocket import (
     FRAME_BYTES_MAX,
-    RAFT_PATH,
-    RaftWebSocket,
+    WEBSOCKET_PATH,
+    PeerWebSocket,
     frame_bytes_max_for,
-    raft_route,
+    websocket_route,
 )
 from ringhold.node.cluster.peers.streams import AcceptedStream
 from ringhold.node.cluster.peers.transport import PeerAddress, SessionEnded
@@ -108,7 +108,7 @@ async def test_a_stream_without_a_hello_is_ended(monkeypatch: pytest.MonkeyPatch
             with pytest.raises(grpc.aio.AioRpcError) as caught:
                 await call.read()
             assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
-        async with ClientSession() as client, client.ws_connect(f"http://{b.address.http}{RAFT_PATH}") as socket:
+        async with ClientSession() as client, client.ws_connect(f"http://{b.address.http}{WEBSOCKET_PATH}") as socket:
             assert (await socket.receive()).type is WSMsgType.BINARY
             assert (await socket.receive()).data == WSCloseCode.POLICY_VIOLATION
 
@@ -134,7 +134,7 @@ async def test_no_session_with_another_node_at_the_address() -> None:
 
 async def test_a_hanging_node_is_contacted_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that hangs accepts connections, but never answers."""
-    monkeypatch.setattr(raft_websocket, "CONNECT_S_MAX", 0.05)
+    monkeypatch.setattr(peer_websocket, "CONNECT_S_MAX", 0.05)
     visits: list[asyncio.StreamWriter] = []
     hanging = await asyncio.start_server(lambda _, writer: visits.append(writer), "127.0.0.1", 0)
     host, port = hanging.sockets[0].getsockname()
@@ -193,7 +193,7 @@ class UnstableNode:
         while kind is not self._ending and isinstance(await stream.read(), bytes):
             pass
 
-    async def accept_websocket(self, socket: RaftWebSocket) -> None:
+    async def accept_websocket(self, socket: PeerWebSocket) -> None:
         await self.accept(socket, {each.__name__: each for each in KINDS}.get(socket.kind, RaftFrame))
 
 
@@ -206,7 +206,7 @@ async def hold_tether(stream: AcceptedStream, kind: Kind) -> None:
 async def test_a_failed_stream_is_opened_again_alone(ending: Kind) -> None:
     """The other streams are not affected."""
     unstable, server = UnstableNode(ending), grpc.aio.server()
-    runner, http_address = await serve_http([raft_route(unstable.accept_websocket)])
+    runner, http_address = await serve_http([websocket_route(unstable.accept_websocket)])
     methods = {PeerMethod.EXCHANGE: Frame, PeerMethod.HEARTBEATS: Heartbeat}
     service = peer_service({method: partial(hold_tether, kind=kind) for method, kind in methods.items()})
     server.add_generic_rpc_handlers((service,))
@@ -432,7 +432,7 @@ async def test_a_closed_http_port_is_not_reported_as_the_grpc_port() -> None:
 
 async def test_a_websocket_of_an_unknown_kind_is_refused() -> None:
     async with peers("b") as (b,), ClientSession() as client:
-        socket = await client.ws_connect(f"http://{b.address.http}{RAFT_PATH}?kind=Other")
+        socket = await client.ws_connect(f"http://{b.address.http}{WEBSOCKET_PATH}?kind=Other")
         received = await socket.receive()
         assert (received.type, received.data) == (WSMsgType.CLOSE, WSCloseCode.POLICY_VIOLATION)
 

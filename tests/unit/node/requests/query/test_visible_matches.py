@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.wire import page_token
 from ringhold.node.requests import leader_service
 from ringhold.node.requests.query.execution import visible_matches
-from ringhold.node.server.access.rights import keep_allowed
+from ringhold.node.server.access.permission_checks import keep_allowed
 from ringhold.node.state.storage.keyspace import make_pair, split_pair
 from ringhold.ring.access import Grant, Right, permissions_of
 

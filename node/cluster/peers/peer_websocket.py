@@ -1,6 +1,6 @@
 """The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes.
 
-Despite the names, they carry requests and heartbeats as well as Raft frames, each kind on a WebSocket of its own.
+They carry Raft frames, requests and heartbeats, each kind on a WebSocket of its own.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from ringhold.gossip.http import HttpTls
 from ...base.runtime.eager_task import raise_failure
 from ...base.tls.credentials import uris_in
 
-RAFT_PATH = "/raft/v1"
+WEBSOCKET_PATH = "/raft/v1"
 KIND_PARAMETER = "kind"
 """Names the messages of a WebSocket in its URL, unless they are Raft frames."""
 
@@ -107,7 +107,7 @@ class IncomingBytes(asyncio.Protocol):
         self._protocol.connection_lost(exc)
 
 
-class RaftWebSocket:
+class PeerWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
     def __init__(
@@ -256,14 +256,14 @@ async def connect(
     timeout_factor: float = 1.0,
     kind: str = "",
     frame_bytes_max: int = FRAME_BYTES_MAX,
-) -> AsyncIterator[RaftWebSocket]:
+) -> AsyncIterator[PeerWebSocket]:
     """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed."""
     scheme, options = ("https", tls.options) if tls else ("http", {})
     timeout_s = CONNECT_S_MAX * timeout_factor
     try:
         async with asyncio.timeout(timeout_s):
             socket = await client.ws_connect(
-                f"{scheme}://{address}{RAFT_PATH}",
+                f"{scheme}://{address}{WEBSOCKET_PATH}",
                 params={KIND_PARAMETER: kind} if kind else None,
                 heartbeat=PING_S,
                 autoclose=False,
@@ -275,7 +275,7 @@ async def connect(
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
     transport = OPENED_TRANSPORT.get()
     assert transport is not None, "aiohttp makes no WebSocket without one"
-    stream = RaftWebSocket(
+    stream = PeerWebSocket(
         socket=socket,
         transport=transport,
         peer=address,
@@ -289,8 +289,8 @@ async def connect(
         await stream.close()
 
 
-def raft_route(
-    serve: Callable[[RaftWebSocket], Awaitable[None]], frame_bytes_max: int = FRAME_BYTES_MAX
+def websocket_route(
+    serve: Callable[[PeerWebSocket], Awaitable[None]], frame_bytes_max: int = FRAME_BYTES_MAX
 ) -> web.RouteDef:
     """The route of the HTTP server. `serve` is called with each WebSocket, which is closed when it returns."""
 
@@ -301,7 +301,7 @@ def raft_route(
             heartbeat=PING_S, autoclose=False, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False
         )
         await socket.prepare(request)
-        stream = RaftWebSocket(
+        stream = PeerWebSocket(
             socket=socket,
             transport=transport,
             peer=request.remote or "",
@@ -315,4 +315,4 @@ def raft_route(
             await stream.close()
         return socket
 
-    return web.get(RAFT_PATH, handle)
+    return web.get(WEBSOCKET_PATH, handle)

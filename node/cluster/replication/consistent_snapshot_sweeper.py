@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 
 from ...state.raft.support import Support
 from ...state.statemachine.backup_commands import encode_backup_command
-from ...state.statemachine.instants import SWEPT_ROWS_MAX
+from ...state.statemachine.consistent_snapshots import SWEPT_ROWS_MAX
 from ...state.statemachine.records import RecordStateMachine
 from .pending import AnchorOutOfRange, Applied
 from .proposals import Proposals

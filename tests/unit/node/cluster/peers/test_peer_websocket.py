@@ -7,16 +7,16 @@ import pytest
 from aiohttp.test_utils import RawTestServer
 from support.virtual_time import eventually
 
-from ringhold.node.cluster.peers import raft_websocket
-from ringhold.node.cluster.peers.raft_websocket import connect, make_client_session, raft_route
+from ringhold.node.cluster.peers import peer_websocket
+from ringhold.node.cluster.peers.peer_websocket import connect, make_client_session, websocket_route
 
 
 @pytest.mark.parametrize("was_write_cancelled", [False, True])
 @pytest.mark.parametrize("closer", ["opener", "acceptor"])
 async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatch, closer, was_write_cancelled):
     """The descriptor is released, and the cancellation of an earlier write does not reach the task that closes."""
-    monkeypatch.setattr(raft_websocket, "CLOSE_S_MAX", 0.05)
-    monkeypatch.setattr(raft_websocket, "PING_S", 600)
+    monkeypatch.setattr(peer_websocket, "CLOSE_S_MAX", 0.05)
+    monkeypatch.setattr(peer_websocket, "PING_S", 600)
     is_deaf, closed, sockets = asyncio.Event(), asyncio.Event(), []
 
     async def use(stream, side):
@@ -35,7 +35,7 @@ async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatc
                 await asyncio.wait_for(stream.write(b"more"), 0.01)
 
     async def handle(request):
-        response = await raft_route(lambda stream: use(stream, "acceptor")).handler(request)
+        response = await websocket_route(lambda stream: use(stream, "acceptor")).handler(request)
         closed.set()
         return response
 
@@ -61,7 +61,7 @@ async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
 
     async with (
         asyncio.timeout(30),
-        RawTestServer(raft_route(serve).handler) as server,
+        RawTestServer(websocket_route(serve).handler) as server,
         make_client_session() as client,
         connect(client, f"127.0.0.1:{server.port}", timeout_factor=10) as stream,
     ):
@@ -79,7 +79,7 @@ async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
 @pytest.mark.parametrize("sender", ["opener", "acceptor"])
 async def test_a_part_of_a_message_is_counted_and_answered(monkeypatch, sender):
     """So both ends know that the connection is alive, although a ping would wait behind the message."""
-    monkeypatch.setattr(raft_websocket, "PONG_EVERY_BYTES", 100)
+    monkeypatch.setattr(peer_websocket, "PONG_EVERY_BYTES", 100)
     ends, is_done = {}, asyncio.Event()
 
     async def serve(stream):
@@ -88,7 +88,7 @@ async def test_a_part_of_a_message_is_counted_and_answered(monkeypatch, sender):
 
     async with (
         asyncio.timeout(30),
-        RawTestServer(raft_route(serve).handler) as server,
+        RawTestServer(websocket_route(serve).handler) as server,
         make_client_session() as client,
         connect(client, f"127.0.0.1:{server.port}", timeout_factor=10) as ends["opener"],
     ):
