@@ -68,7 +68,7 @@ class LocalCluster:
         self._nodes: list[LocalNode] = []
         self._processes: dict[str, ChildNode] = {}
         self._reservations: list[socket.socket] = []
-        self._folder: Path | None = None
+        self._directory: Path | None = None
         self._kept_indexes: Sequence[DeclaredIndex] = ()
         self._replacements = 0  # how often `reset` has replaced the cluster; the pytest plugin reads it
         if IS_POSIX:
@@ -123,10 +123,10 @@ class LocalCluster:
             raise ValueError("the cluster has been started already")
         with ExitStack() as on_failure:
             on_failure.callback(self.stop)
-            self._folder = Path(tempfile.mkdtemp(prefix="ringhold-", dir=self._parent_dir)).absolute()
-            create_cluster_secret(self._folder / SECRET_FILE)
+            self._directory = Path(tempfile.mkdtemp(prefix="ringhold-", dir=self._parent_dir)).absolute()
+            create_cluster_secret(self._directory / SECRET_FILE)
             self._reservations.extend(reserved_port() for _ in range(2 * self._size))
-            self._nodes = local_nodes(self._folder, [each.getsockname()[1] for each in self._reservations])
+            self._nodes = local_nodes(self._directory, [each.getsockname()[1] for each in self._reservations])
             self._run(self._nodes)
             on_failure.pop_all()
 
@@ -136,9 +136,9 @@ class LocalCluster:
             self.kill(name)
         while self._reservations:
             self._reservations.pop().close()
-        folder, self._folder, self._nodes = self._folder, None, []
-        if folder is not None:
-            shutil.rmtree(folder)
+        directory, self._directory, self._nodes = self._directory, None, []
+        if directory is not None:
+            shutil.rmtree(directory)
 
     def kill(self, name: str) -> None:
         """Kills a node as `kill -9` does, if it is running. Its data is kept."""
@@ -233,7 +233,7 @@ class LocalCluster:
     def _disown(self) -> None:
         """Lets a forked child forget the nodes, so that it does not delete their data when it ends."""
         self._processes.clear()
-        self._folder = None
+        self._directory = None
 
 
 def declare_only(client: "Client", wanted: "Sequence[DeclaredIndex]") -> None:

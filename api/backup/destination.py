@@ -34,7 +34,7 @@ from .errors import (
     InvalidBackupOptions,
     WrongBackupKey,
 )
-from .stores import BackupStore, FolderStore, StoredFile
+from .stores import BackupStore, DirectoryStore, StoredFile
 
 URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
 MISTYPED_URL = re.compile(r"""[\s"']*((s3[an]?|gs|gcs|az|azure|b2|minio|https?|sftp|file):|s3;?//)""", re.IGNORECASE)
@@ -59,7 +59,7 @@ def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = la
             "a URL for backups is s3://BUCKET/PREFIX; for a directory of this name, begin with ./"
         )
     if url is None:
-        return FolderStore(Path(text))
+        return DirectoryStore(Path(text))
     if url[1].lower() != "s3" or not re.fullmatch(r"[\w.-]+", url[2], re.ASCII):
         # Not repeated here: it may have credentials.
         raise InvalidBackupOptions("a URL for backups is s3://BUCKET/PREFIX; AWS_ENDPOINT_URL names the server")
@@ -96,7 +96,7 @@ class BackupDestination:
 
     def backups(self) -> list["BackupFiles"]:
         """Return all backups, finished or not, oldest first. A versioned bucket also lists deleted, empty ones."""
-        return [self.backup(name) for name in sorted(self.store.folders()) if BACKUP_ID.fullmatch(name)]
+        return [self.backup(name) for name in sorted(self.store.directories()) if BACKUP_ID.fullmatch(name)]
 
     def backup(self, backup_id: str) -> "BackupFiles":
         return BackupFiles(store=self.store, backup_id=backup_id, key=self.key)
@@ -130,7 +130,7 @@ class BackupDestination:
                 ) from error
 
 
-class FolderFiles:
+class DirectoryFiles:
     """Reads and writes the files in one directory. The methods raise the errors of `unwrap`, and DestinationFailed."""
 
     def __init__(self, *, store: BackupStore, backup_id: str, key: BackupKey | None) -> None:
@@ -166,7 +166,7 @@ class FolderFiles:
         return self.write(name, msgspec.json.encode(document))
 
 
-class BackupFiles(FolderFiles):
+class BackupFiles(DirectoryFiles):
     """The files of one backup. BEGUN and PROGRESS exist while it runs, and MANIFEST once it is finished."""
 
     def manifest(self, name: str = MANIFEST) -> BackupManifest | None:

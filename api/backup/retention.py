@@ -148,7 +148,7 @@ def prunable_backups(
         return []
     reader = _reader or TimelineReader(destination, ())
     store_now_s = destination.store.now_s()
-    # A clock that is ahead must not shorten what is kept, and that of a local folder is this machine's.
+    # A clock that is ahead must not shorten what is kept, and that of a local directory is this machine's.
     written_s = [each.written_s for each in backups if each.state is not BackupState.UNFINISHED]
     now_s = min(time.time(), store_now_s, max([0.0, *written_s, *(each.written_s for each in reader.series.values())]))
     rule = RetentionRule(

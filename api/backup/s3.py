@@ -86,15 +86,15 @@ class S3Store:
     def __str__(self) -> str:
         return f"s3://{self._bucket}/{self._prefix}".removesuffix("/")
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         found = self._listed(self._prefix, "CommonPrefixes", Delimiter="/")
         return [each["Prefix"].removeprefix(self._prefix).removesuffix("/") for each in found]
 
-    def is_link(self, _folder: str, /) -> bool:
+    def is_link(self, _directory: str, /) -> bool:
         return False
 
-    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
-        path = f"{self._prefix}{folder}/"
+    def files(self, directory: str, prefix: str = "") -> Iterator[StoredFile]:
+        path = f"{self._prefix}{directory}/"
         for each in self._listed(path + prefix, "Contents", Delimiter="/"):
             yield StoredFile(each["Key"].removeprefix(path), each["Size"], each["LastModified"].timestamp())
 
@@ -144,10 +144,10 @@ class S3Store:
         request = partial(self._client.put_object, Bucket=self._bucket, Key=self._prefix + name, Body=content)
         self._repeated("write", name, request)
 
-    def remove(self, folder: str, names: Iterable[str]) -> None:
-        keys = (f"{self._prefix}{folder}/{name}" for name in names)
+    def remove(self, directory: str, names: Iterable[str]) -> None:
+        keys = (f"{self._prefix}{directory}/{name}" for name in names)
         while batch := list(islice(keys, REMOVED_AT_ONCE_MAX)):
-            if len(batch) > 1 and self._repeated("remove", folder, partial(self._removes_at_once, batch)):
+            if len(batch) > 1 and self._repeated("remove", directory, partial(self._removes_at_once, batch)):
                 continue
             for key in batch:
                 self._repeated("remove", key.removeprefix(self._prefix), partial(self._remove_object, key))
@@ -180,9 +180,9 @@ class S3Store:
 
     def _delivers_other_than(self, name: str) -> bool:
         """Whether the server delivers another object of the same backup."""
-        folder = self._prefix + name.rpartition("/")[0]
+        directory = self._prefix + name.rpartition("/")[0]
         try:
-            page = self._client.list_objects_v2(Bucket=self._bucket, Prefix=f"{folder}/")
+            page = self._client.list_objects_v2(Bucket=self._bucket, Prefix=f"{directory}/")
             others = [each for each in page.get("Contents", ()) if each["Size"] and each["Key"] != self._prefix + name]
             if not others:
                 return False

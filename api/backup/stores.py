@@ -21,15 +21,15 @@ class StoredFile(NamedTuple):
 
 
 class BackupStore(Protocol):
-    """Files named `FOLDER/NAME`. Threads share a store. Its methods raise DestinationFailed, and `str` names it."""
+    """Files named `DIRECTORY/NAME`. Threads share a store. Its methods raise DestinationFailed, and `str` names it."""
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         """The names of all directories; none if the store itself does not exist yet."""
 
-    def is_link(self, folder: str, /) -> bool:
+    def is_link(self, directory: str, /) -> bool:
         """Whether a directory is a symbolic link. It can be read, but not changed."""
 
-    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
+    def files(self, directory: str, prefix: str = "") -> Iterator[StoredFile]:
         """The files in a directory whose names, relative to it, begin with `prefix`."""
 
     def names_after(self, prefix: str, name: str) -> Iterator[str]:
@@ -47,11 +47,11 @@ class BackupStore(Protocol):
     def write(self, name: str, content: bytes) -> None:
         """Create or replace a file, atomically and durably."""
 
-    def remove(self, folder: str, names: Iterable[str]) -> None:
+    def remove(self, directory: str, names: Iterable[str]) -> None:
         """Remove these files durably if they exist, in any order, and the directory if it is empty then."""
 
 
-class FolderStore:
+class DirectoryStore:
     """A `BackupStore` in the file system. Only the user who writes it can read it."""
 
     def __init__(self, path: Path) -> None:
@@ -60,17 +60,17 @@ class FolderStore:
     def __str__(self) -> str:
         return str(self._path)
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         with failing_as("read", self._path), suppress(FileNotFoundError):
             return [each.name for each in self._path.iterdir() if each.is_dir()]
         return []
 
-    def is_link(self, folder: str) -> bool:
-        with failing_as("read", self._path / folder):
-            return (self._path / folder).is_symlink()
+    def is_link(self, directory: str) -> bool:
+        with failing_as("read", self._path / directory):
+            return (self._path / directory).is_symlink()
 
-    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
-        path = self._path / folder
+    def files(self, directory: str, prefix: str = "") -> Iterator[StoredFile]:
+        path = self._path / directory
         with failing_as("read", path), suppress(FileNotFoundError), os.scandir(path) as entries:
             for entry in (each for each in entries if each.name.startswith(prefix)):
                 with suppress(FileNotFoundError):  # a running backup has renamed it
@@ -78,15 +78,15 @@ class FolderStore:
                     yield StoredFile(entry.name, status.st_size, status.st_mtime)
 
     def names_after(self, prefix: str, name: str) -> Iterator[str]:
-        for folder in self.folders():
-            if folder.startswith(prefix) and folder >= name.partition("/")[0]:
-                yield from (path for each in self.files(folder) if (path := f"{folder}/{each.name}") > name)
+        for directory in self.directories():
+            if directory.startswith(prefix) and directory >= name.partition("/")[0]:
+                yield from (path for each in self.files(directory) if (path := f"{directory}/{each.name}") > name)
 
     def now_s(self) -> float:
         try:
             os.utime(self._path)  # needs no room, and a file server uses its own clock
             return self._path.stat().st_mtime
-        except OSError:  # then no folder can be removed either
+        except OSError:  # then no directory can be removed either
             return time.time()
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
@@ -111,9 +111,9 @@ class FolderStore:
             make_directory(path.parent, sync_directory_if_supported)
             write_durably(path, content, sync_directory_if_supported)
 
-    def remove(self, folder: str, names: Iterable[str]) -> None:
-        path = self._path / folder
-        self._refuse_link(folder)
+    def remove(self, directory: str, names: Iterable[str]) -> None:
+        path = self._path / directory
+        self._refuse_link(directory)
         with failing_as("remove files in", path), suppress(FileNotFoundError):
             for name in names:
                 (path / name).unlink(missing_ok=True)
@@ -121,9 +121,9 @@ class FolderStore:
             if not any(path.iterdir()):
                 path.rmdir()
 
-    def _refuse_link(self, folder: str) -> None:
-        if self.is_link(folder):
-            raise DestinationFailed(f"can't change {self._path / folder}: it is a link")
+    def _refuse_link(self, directory: str) -> None:
+        if self.is_link(directory):
+            raise DestinationFailed(f"can't change {self._path / directory}: it is a link")
 
 
 @contextmanager

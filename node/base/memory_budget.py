@@ -156,18 +156,18 @@ def over_limit_text(budget_bytes: int, root: Path = Path("/")) -> str:
 
 def cgroup_limits(root: Path) -> Iterator[int]:
     """The memory limits of this process's cgroup and of those above it, in both versions. Empty on other systems."""
-    for folder in cgroup_directories(root, "memory"):
+    for directory in cgroup_directories(root, "memory"):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
             with suppress(OSError, ValueError):  # no such cgroup here, the other version, or "max"
-                yield int((folder / name).read_text())
+                yield int((directory / name).read_text())
 
 
 def cgroup_quotas(root: Path) -> Iterator[int]:
     """The CPU quotas of this process's cgroup and of those above it, in whole cores."""
-    for folder in cgroup_directories(root, "cpu"):
+    for directory in cgroup_directories(root, "cpu"):
         for names in (["cpu.max"], ["cpu.cfs_quota_us", "cpu.cfs_period_us"]):
             with suppress(OSError, ValueError):  # the other version of cgroups, or "max"
-                quota_us, period_us = map(int, " ".join((folder / name).read_text() for name in names).split())
+                quota_us, period_us = map(int, " ".join((directory / name).read_text() for name in names).split())
                 if quota_us > 0:
                     yield quota_us // period_us
 
@@ -184,13 +184,13 @@ def cgroup_directories(root: Path, controller: str) -> Iterator[Path]:
     for line in memberships:
         _, controllers, path = line.split(":", 2)
         if not controllers:
-            folder = root / "sys/fs/cgroup"
+            directory = root / "sys/fs/cgroup"
         elif controller in controllers.split(","):
-            folder = root / "sys/fs/cgroup" / controller
+            directory = root / "sys/fs/cgroup" / controller
         else:
             continue
         own = PurePosixPath(path.lstrip("/"))
-        yield from (folder / group for group in (own, *own.parents))
+        yield from (directory / group for group in (own, *own.parents))
 
 
 def resident_bytes() -> int | None:

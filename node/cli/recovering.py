@@ -33,7 +33,7 @@ from ..control.quorum_recovery.salvage import is_whole, salvaged_records
 from ..control.quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
 from ..state.datadir.ownership import check_user, preserving_access
 from ..state.datadir.process_directories import member_directories
-from ..state.storage.directory_lock import FolderError
+from ..state.storage.directory_lock import DataDirectoryError
 from ..state.storage.engine import EngineFailed
 from ..state.storage.keyspace import Kind, kind_range
 
@@ -47,18 +47,18 @@ STYLES = {
 
 @contextmanager
 def locked_nodes(
-    folders: Sequence[Path], access: Callable[[Sequence[Path]], AbstractContextManager[None]] = preserving_access
+    directories: Sequence[Path], access: Callable[[Sequence[Path]], AbstractContextManager[None]] = preserving_access
 ) -> Iterator[list[StoppedNode]]:
     """The stopped nodes in these directories, locked during the block. Raises CommandFailed if one can't be used.
 
     `access` decides which users may open them. A command that changes no data passes `reading_directories`.
     """
-    if len({folder.resolve() for folder in folders}) < len(folders):
+    if len({directory.resolve() for directory in directories}) < len(directories):
         raise UsageError("a data directory is given twice")
     try:
-        with access(folders), ExitStack() as stack:
-            yield [stack.enter_context(open_stopped_node(folder)) for folder in folders]
-    except (UnusableDirectory, FolderError, EngineFailed, RecoveryRefused) as error:
+        with access(directories), ExitStack() as stack:
+            yield [stack.enter_context(open_stopped_node(directory)) for directory in directories]
+    except (UnusableDirectory, DataDirectoryError, EngineFailed, RecoveryRefused) as error:
         raise CommandFailed(str(error)) from error
     except OSError as error:
         raise CommandFailed(f"can't open {error.filename or 'a data directory'}: {error.strerror}") from error
@@ -71,16 +71,16 @@ def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:
         if os.geteuid() != 0:
             for path in data_dirs:
                 check_user(path)  # before another user fails to list it
-        found = [(path, folder) for path in data_dirs for folder in member_directories(path)]
-    except FolderError as error:
+        found = [(path, directory) for path in data_dirs for directory in member_directories(path)]
+    except DataDirectoryError as error:
         raise CommandFailed(str(error)) from error
-    return [folder for path, folder in found if folder == path or folder.resolve() not in given]
+    return [directory for path, directory in found if directory == path or directory.resolve() not in given]
 
 
 def report_about(node: StoppedNode) -> NodeReport:
     """Inspect a node, and warn if its directory may have data that the report lacks. Raises UnusableDirectory."""
     report = inspect_node(node)
-    if warning := unused_engine_warning(node.folder.path, node.identity, report):
+    if warning := unused_engine_warning(node.directory.path, node.identity, report):
         typer.echo(f"warning: {warning}", err=True)
     return report
 
@@ -139,7 +139,9 @@ def first_holder(nodes: Sequence[StoppedNode], partition: int) -> StoppedNode:
         names = ", ".join(node.identity.name for node in nodes)
         raise CommandFailed(f"there are no records of partition {partition} on {names}")
     for other in holders[1:]:
-        typer.echo(f"Another copy may have further records. Salvage it with --data-dir {other.folder.path}", err=True)
+        typer.echo(
+            f"Another copy may have further records. Salvage it with --data-dir {other.directory.path}", err=True
+        )
     return holders[0]
 
 

@@ -134,74 +134,81 @@ class UpgradeDialog:
         show(self.output, result)
 
 
-def upgrade_directories(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
+def upgrade_directories(directories: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
     """Plan, write and verify new files, then *exchange* them for the old ones. A rerun completes the exchange."""
-    if is_exchange_due(folders):
-        action: UpgradeAction = "none" if all(folder.is_upgraded for folder in folders) else "complete"
-        dialog.carry_out(summary_of(action, folders), lambda: exchange_files(folders))
+    if is_exchange_due(directories):
+        action: UpgradeAction = "none" if all(directory.is_upgraded for directory in directories) else "complete"
+        dialog.carry_out(summary_of(action, directories), lambda: exchange_files(directories))
         return
 
     def convert() -> None:
         with ExitStack() as on_failure:
-            for folder in folders:
-                folder.reset()
-                on_failure.callback(folder.reset)
+            for directory in directories:
+                directory.reset()
+                on_failure.callback(directory.reset)
             with progress("writing") as update:
-                asyncio.run(write_new_files(plan, folders, update))
+                asyncio.run(write_new_files(plan, directories, update))
             old_engines.close()
             with progress("verifying") as update:
-                for done, folder in enumerate(folders, 1):
-                    verify_new_files(plan, folder)
-                    update(done / len(folders))
+                for done, directory in enumerate(directories, 1):
+                    verify_new_files(plan, directory)
+                    update(done / len(directories))
             on_failure.pop_all()
-        lock_for_exchange(folders, [plan.identity_of(each.identity) for each in folders], plan.topology.cluster_id)
-        exchange_files(folders)
+        lock_for_exchange(
+            directories, [plan.identity_of(each.identity) for each in directories], plan.topology.cluster_id
+        )
+        exchange_files(directories)
 
     limit_descriptors()  # raises the limit: two engines of each node are open
     with ExitStack() as old_engines:
         with progress("reading") as update:
-            plan = plan_upgrade(folders, open_old_cluster(folders, old_engines), secrets.token_hex(8), update)
-        check_free_space(plan, folders)
-        summary = summary_of("upgrade", folders)
-        directories = [
+            plan = plan_upgrade(directories, open_old_cluster(directories, old_engines), secrets.token_hex(8), update)
+        check_free_space(plan, directories)
+        summary = summary_of("upgrade", directories)
+        summaries = [
             replace(each, partitions=len(plan.groups_of(node_id)), needed_bytes=plan.needed_bytes(node_id))
-            for each, node_id in zip(summary.directories, (folder.identity.node_id for folder in folders), strict=True)
+            for each, node_id in zip(
+                summary.directories, (directory.identity.node_id for directory in directories), strict=True
+            )
         ]
         records = sum(total.keys for total in plan.totals.values())
         entries = sum(total.rows.rows for total in plan.totals.values()) - records
         content = RecordSummary(plan.topology.partitions, records, entries, plan.moved_records, plan.unapplied_writes)
-        dialog.carry_out(replace(summary, directories=directories, content=content, warnings=plan.warnings), convert)
+        dialog.carry_out(replace(summary, directories=summaries, content=content, warnings=plan.warnings), convert)
 
 
-def revert_directories(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
-    for folder in folders:
-        if not folder.is_unchanged and not folder.has_old_files:
-            raise CommandFailed(f"{folder.path} has no old data to roll back to: {folder.old_files} is missing")
-        if further := further_members(folder.path):
-            paths = ", ".join(str(process_directory(folder.path, number)) for number in further)
+def revert_directories(directories: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
+    for directory in directories:
+        if not directory.is_unchanged and not directory.has_old_files:
+            raise CommandFailed(f"{directory.path} has no old data to roll back to: {directory.old_files} is missing")
+        if further := further_members(directory.path):
+            paths = ", ".join(str(process_directory(directory.path, number)) for number in further)
             raise CommandFailed(f"the old data knows no further processes: first move {paths} elsewhere")
-    is_clean = all(each.is_unchanged and not (each.old_files.exists() or each.new_files.exists()) for each in folders)
-    dialog.carry_out(summary_of("none" if is_clean else "revert", folders), lambda: restore_old_files(folders))
+    is_clean = all(
+        each.is_unchanged and not (each.old_files.exists() or each.new_files.exists()) for each in directories
+    )
+    dialog.carry_out(summary_of("none" if is_clean else "revert", directories), lambda: restore_old_files(directories))
 
 
-def delete_old_files(folders: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
-    for folder in folders:
-        if not folder.is_upgraded:
-            raise CommandFailed(f"{folder.path} is not upgraded, so it still needs its old data")
+def delete_old_files(directories: Sequence[UpgradeDirectory], dialog: UpgradeDialog) -> None:
+    for directory in directories:
+        if not directory.is_upgraded:
+            raise CommandFailed(f"{directory.path} is not upgraded, so it still needs its old data")
 
     def delete() -> None:
-        for folder in folders:
-            folder.delete_old_files()
+        for directory in directories:
+            directory.delete_old_files()
 
-    is_clean = not any(folder.old_files.exists() or folder.new_files.exists() for folder in folders)
-    dialog.carry_out(summary_of("none" if is_clean else "delete-old", folders), delete)
+    is_clean = not any(directory.old_files.exists() or directory.new_files.exists() for directory in directories)
+    dialog.carry_out(summary_of("none" if is_clean else "delete-old", directories), delete)
 
 
-def summary_of(action: UpgradeAction, folders: Sequence[UpgradeDirectory]) -> UpgradeSummary:
-    directories = [
-        DirectorySummary(str(each.path), each.identity.name, each.identity.engine, each.old_bytes) for each in folders
+def summary_of(action: UpgradeAction, directories: Sequence[UpgradeDirectory]) -> UpgradeSummary:
+    summaries = [
+        DirectorySummary(str(each.path), each.identity.name, each.identity.engine, each.old_bytes)
+        for each in directories
     ]
-    return UpgradeSummary(action, folders[0].identity.cluster, directories)
+    return UpgradeSummary(action, directories[0].identity.cluster, summaries)
 
 
 @contextmanager

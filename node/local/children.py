@@ -33,7 +33,7 @@ class LocalNode:
     data_dir: Path
 
 
-def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
+def local_nodes(directory: Path, ports: Sequence[int]) -> list[LocalNode]:
     """Nodes named node-1, node-2, …. Each gets the next two ports and its own directory.
 
     >>> local_nodes(Path("d"), [5001, 5002])
@@ -41,7 +41,7 @@ def local_nodes(folder: Path, ports: Sequence[int]) -> list[LocalNode]:
     """
     pairs = enumerate(zip(ports[::2], ports[1::2], strict=True), 1)
     return [
-        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", folder / f"node-{n}") for n, (grpc, http) in pairs
+        LocalNode(f"node-{n}", f"{HOST}:{grpc}", f"{HOST}:{http}", directory / f"node-{n}") for n, (grpc, http) in pairs
     ]
 
 

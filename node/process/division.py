@@ -39,7 +39,10 @@ def fitting_processes(config: NodeConfig) -> int:
 
 
 def count_processes(config: NodeConfig) -> int:
-    """The number of processes to run. It includes each one with replicas. Raises DivisionRefused and FolderError."""
+    """The number of processes to run. It includes each one with replicas.
+
+    Raises DivisionRefused and DataDirectoryError.
+    """
     count = fitting_processes(config)
     needed = max(further_members(config.data_dir), default=1)  # the highest process whose node is still a member
     if needed > count and config.processes != "auto":
@@ -60,10 +63,10 @@ def how_to_shrink(config: NodeConfig, count: int) -> str:
     """What an operator must do before only `count` processes can run."""
     members = {number: each for number, each in further_members(config.data_dir).items() if number > count}
     names = ", ".join(each.name for each in members.values())
-    folders = ", ".join(str(process_directory(config.data_dir, number)) for number in members)
+    directories = ", ".join(str(process_directory(config.data_dir, number)) for number in members)
     return (
         f"the data directory has replicas of {names}. To run only {count}, first run `ringhold node decommission NAME` "
-        f"for each of these while all processes run. If the cluster has already removed them, delete {folders}"
+        f"for each of these while all processes run. If the cluster has already removed them, delete {directories}"
     )
 
 
@@ -82,7 +85,10 @@ def check_ports(config: NodeConfig, count: int) -> None:
 
 
 def machine_name(config: NodeConfig, certificate_name: str | None) -> str:
-    """The name of the first process, as a single node would choose it. Raises DivisionRefused and FolderError."""
+    """The name of the first process, as a single node would choose it.
+
+    Raises DivisionRefused and DataDirectoryError.
+    """
     stored = read_identity(config.data_dir) or next(iter(further_members(config.data_dir).values()), None)
     default = first_process_name(stored.name) if stored else certificate_name or f"node-{secrets.token_hex(3)}"
     name = config.name or default
@@ -141,6 +147,6 @@ def shared_reserve_bytes(machine: NodeConfig, count: int) -> int:
     """
     if machine.disk_reserve_bytes is not None:
         return machine.disk_reserve_bytes
-    folder = machine.data_dir.absolute()
-    device = os.statvfs(next(each for each in (folder, *folder.parents) if os.path.exists(each)))
+    directory = machine.data_dir.absolute()
+    device = os.statvfs(next(each for each in (directory, *directory.parents) if os.path.exists(each)))
     return min(count * RESERVE_BYTES_DEFAULT_MAX, device.f_blocks * device.f_frsize // RESERVE_SHARE_OF_DEVICE)

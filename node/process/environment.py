@@ -74,11 +74,11 @@ def make_node(
     logger = get_logger("node").bind(node=settings.node.name)
 
     async def persist_cluster(cluster_id: str, formed: bool) -> None:
-        await asyncio.to_thread(opened.folder.save_cluster, cluster_id, formed=formed)
+        await asyncio.to_thread(opened.directory.save_cluster, cluster_id, formed=formed)
         checks.guard.join(cluster_id)
 
     async def pin_level(feature_level: int) -> None:
-        await asyncio.to_thread(opened.folder.pin_level, feature_level)
+        await asyncio.to_thread(opened.directory.pin_level, feature_level)
 
     def make_transport(
         store: TopologyStore, incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog

@@ -20,28 +20,32 @@ RETRY_S = 0.25
 CHANGE_S_MAX = 5.0
 
 
-def read_first_users(folder: Path) -> ChangeAccessRequest | None:
+def read_first_users(directory: Path) -> ChangeAccessRequest | None:
     """The change that creates, for each token file, a user with the permission of that name. Raises StartupError.
 
     None for an empty directory, which is how Kubernetes mounts an optional Secret that does not exist.
     """
     try:
-        files = sorted(path for path in folder.iterdir() if not path.name.startswith("."))  # as the kubelet's own are
+        files = sorted(
+            path for path in directory.iterdir() if not path.name.startswith(".")
+        )  # as the kubelet's own are
         tokens = {path.name: read_utf8(path, FILE_BYTES_MAX).encode().strip() for path in files}
     except OSError as error:
         raise StartupError(f"first_users_dir: {error.filename} can't be read: {error.strerror}") from error
     if not tokens:
         return None
     if Right.ADMIN not in tokens:
-        raise StartupError(f"first_users_dir: {folder} needs the file admin, with the token of the administrator")
+        raise StartupError(f"first_users_dir: {directory} needs the file admin, with the token of the administrator")
     if len(set(tokens.values())) < len(tokens):
-        raise StartupError(f"first_users_dir: two files in {folder} have the same token")
+        raise StartupError(f"first_users_dir: two files in {directory} have the same token")
     operations: list[AccessOperation] = []
     for name, token in tokens.items():
         if name not in list(Right):
-            raise StartupError(f"first_users_dir: {folder / name} is not named after a permission: {', '.join(Right)}")
+            raise StartupError(
+                f"first_users_dir: {directory / name} is not named after a permission: {', '.join(Right)}"
+            )
         if not OWN_TOKEN.fullmatch(token):
-            raise StartupError(f"first_users_dir: {folder / name} must have {OWN_TOKEN_RULE}")
+            raise StartupError(f"first_users_dir: {directory / name} must have {OWN_TOKEN_RULE}")
         if name != Right.ADMIN:  # every cluster has that role
             operations.append(Role(name, (Grant(Right(name)),)))
         operations += [User(name, (name,)), Token(sha256(token).digest(), name)]

@@ -161,16 +161,16 @@ async def run_once(
         tls = open_tls(config)
         first_users = read_first_users(config.first_users_dir) if config.first_users_dir else None
         DirectoryDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()  # makes room on a full disk
-        folder = DataDirectory(config.data_dir)
-        stack.callback(folder.close)
-        await check_is_no_rolling_upgrade(config, folder, tls)  # also refuses format 1, which has no cluster secret
+        directory = DataDirectory(config.data_dir)
+        stack.callback(directory.close)
+        await check_is_no_rolling_upgrade(config, directory, tls)  # also refuses format 1, which has no cluster secret
         server = make_grpc_server(config.limits, config.memory)
         stack.push_async_callback(server.stop, None)  # releases the port if the start fails
         bind_grpc(server, config.grpc, tls)
         listeners = [stack.enter_context(listener) for listener in bind(config.http, "HTTP")]
-        folder.publish_http_address("https" if tls else "http", *parse_address(config.http))
+        directory.publish_http_address("https" if tls else "http", *parse_address(config.http))
         cluster_secrets = open_cluster_secrets(config)
-        opened = open_storage(folder, config, above_generation, tls, stack)
+        opened = open_storage(directory, config, above_generation, tls, stack)
         check_settings(config, opened)
         config = await with_zone(config, opened)
         guard = ClusterGuard(config.cluster, opened.identity.cluster_id)
@@ -184,7 +184,7 @@ async def run_once(
         checks = ClusterChecks(guard, cluster_secrets, refused_callers, learned_addresses(config, exchange), tls)
 
         def note_damage_and_fail(part: str, error: BaseException) -> None:
-            write_damage_note(folder, opened.engine)
+            write_damage_note(directory, opened.engine)
             result.fail(part, error)
 
         health = await add_standard_services(server)
@@ -194,14 +194,14 @@ async def run_once(
         await secure_node_id(node, opened)
         servers = await start_servers(node, opened.engine, checks, config, BoundPorts(server, listeners), stack, link)
         start_upkeep(node, opened, config, checks)
-        start_pod_upkeep(node, folder, config, signals.graceful)
+        start_pod_upkeep(node, directory, config, signals.graceful)
         node.supervisor.spawn("connection renewal", renew_connections(node, server, BootClock()))
         if first_users is not None:
             node.supervisor.spawn("first users", create_first_users(node, first_users, BootClock(), warn))
         try:
             await node.start(servers.peer_server)
             freeze_existing_objects()
-            make_shutdown(node, folder, config, signals, result.stop).start()
+            make_shutdown(node, directory, config, signals, result.stop).start()
             if link is not None:
                 node.supervisor.spawn("reports to the supervisor", link.report(node, BootClock()))
             if embedding is not None:

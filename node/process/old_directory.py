@@ -14,12 +14,12 @@ from ..state.storage.old_engines import open_old_engine
 from .startup import OpenedDirectory, StartupError, open_cluster_secrets
 
 
-async def check_is_no_rolling_upgrade(config: NodeConfig, folder: DataDirectory, tls: NodeTls | None) -> None:
+async def check_is_no_rolling_upgrade(config: NodeConfig, directory: DataDirectory, tls: NodeTls | None) -> None:
     """Raises StartupError if the directory is old, and an earlier release runs in its cluster. Changes no file.
 
     Call it before the ports are bound: nodes that start together would wait for each other's answers.
     """
-    identity = folder.identity()
+    identity = directory.identity()
     if identity is None or not is_old_member(identity):
         return
     exchange = HttpGossipTransport(
@@ -27,7 +27,7 @@ async def check_is_no_rolling_upgrade(config: NodeConfig, folder: DataDirectory,
         sender=RequestSender(open_cluster_secrets(config)),
         tls=tls.http_to_cluster() if tls else None,
     )
-    addresses = [*config.seeds, *remembered_addresses(folder, identity)]
+    addresses = [*config.seeds, *remembered_addresses(directory, identity)]
     try:
         timeout_s = REQUEST_TIMEOUT_S * config.timeout_factor
         earlier = await running_earlier_releases(identity.cluster_id, addresses, exchange, timeout_s)
@@ -43,10 +43,10 @@ def is_old_member(identity: Identity) -> bool:
     return bool(identity.cluster_id) and not identity.left and identity.format < format_of_level(FEATURE_LEVEL_MIN)
 
 
-def remembered_addresses(folder: DataDirectory, identity: Identity) -> list[str]:
+def remembered_addresses(directory: DataDirectory, identity: Identity) -> list[str]:
     """The HTTP addresses of the other members. Raises EngineUnavailable."""
     try:
-        with open_old_engine(identity.engine, folder.engine_path) as engine:
+        with open_old_engine(identity.engine, directory.engine_path) as engine:
             members = decode_members(engine.rows(MEMBER_PREFIX, prefix_end(MEMBER_PREFIX)))
     except Damaged:
         return []  # the seeds remain, and the start reports and replaces an engine that is lost or damaged
@@ -56,4 +56,4 @@ def remembered_addresses(folder: DataDirectory, identity: Identity) -> list[str]
 def pin_minimum_level(opened: OpenedDirectory) -> None:
     """Call it after the last check that may refuse the start, and before the node writes in a later format."""
     if is_old_member(opened.identity):
-        opened.folder.pin_level(FEATURE_LEVEL_MIN)
+        opened.directory.pin_level(FEATURE_LEVEL_MIN)

@@ -73,7 +73,9 @@ async def find_zone(api: StatefulSetApi, service: str, machine: str, clock: Cloc
         raise StopActionUnknown(str(error)) from error
 
 
-def start_pod_upkeep(node: RunningNode, folder: DataDirectory, config: NodeConfig, is_stopping: asyncio.Event) -> None:
+def start_pod_upkeep(
+    node: RunningNode, directory: DataDirectory, config: NodeConfig, is_stopping: asyncio.Event
+) -> None:
     """Start the loops of a pod under the node's supervisor, which ends them."""
     if config.on_sigterm != "kubernetes":
         return
@@ -90,8 +92,8 @@ def start_pod_upkeep(node: RunningNode, folder: DataDirectory, config: NodeConfi
 
     node.supervisor.spawn("missing pods", look_for_missing_pods())
     node.supervisor.spawn("only pod", confirm_only_pod(node.membership.bootstrap, api, clock, warn))
-    if any(folder.path.glob(f"{LEFT_PREFIX}*")):
-        node.supervisor.spawn("old engine", delete_old_engine(folder, partial(reason_to_keep, node), clock, warn))
+    if any(directory.path.glob(f"{LEFT_PREFIX}*")):
+        node.supervisor.spawn("old engine", delete_old_engine(directory, partial(reason_to_keep, node), clock, warn))
 
 
 async def confirm_only_pod(bootstrap: Bootstrap, api: StatefulSetApi, clock: Clock, warn: EventLog) -> None:
@@ -114,13 +116,13 @@ def reason_to_keep(node: RunningNode) -> str:
 
 
 async def delete_old_engine(
-    folder: DataDirectory, waiting_for: Callable[[], str], clock: Clock, warn: EventLog
+    directory: DataDirectory, waiting_for: Callable[[], str], clock: Clock, warn: EventLog
 ) -> None:
     """Delete the data of a node that has left, once `waiting_for` is empty. Nobody else cleans up a pod's volume."""
     while waiting_for():
         await clock.sleep(CHECK_INTERVAL_S)
     try:
-        await asyncio.to_thread(delete_matching, folder, LEFT_PREFIX)
+        await asyncio.to_thread(delete_matching, directory, LEFT_PREFIX)
     except OSError as error:
         warn("old_engine_not_deleted", reason=str(error))
 

@@ -37,7 +37,7 @@ from ..state.own_records.known_members import load_known_members
 from ..state.own_records.rebuilt_engine import load_rebuilt_engine
 from ..state.own_records.topology_store import FORMED_KEY, TOPOLOGY_KEY, stored_topology
 from ..state.storage.cache import CachedEngine
-from ..state.storage.directory_lock import FolderError
+from ..state.storage.directory_lock import DataDirectoryError
 from ..state.storage.engine import Engine, EngineFailed
 from ..state.storage.opening import EngineUnavailable, check_durable, check_installed, open_engine
 from ..state.storage.permissions import account_name, user_text
@@ -49,7 +49,7 @@ STARTUP_ERRORS = (
     AddressUnavailable,
     CertificateError,
     ClusterSecretError,
-    FolderError,
+    DataDirectoryError,
     EngineUnavailable,
     EngineFailed,
 )
@@ -64,7 +64,7 @@ class StartupError(Exception):
 class OpenedDirectory:
     """The open data directory, with the node's identity and engine. `sequenced` is the engine below the row cache."""
 
-    folder: DataDirectory
+    directory: DataDirectory
     identity: Identity
     engine: Engine
     sequenced: SequencedEngine
@@ -118,19 +118,19 @@ def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
 
 
 def open_storage(
-    folder: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None, stack: AsyncExitStack
+    directory: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None, stack: AsyncExitStack
 ) -> OpenedDirectory:
     """Start a generation, and open the engine, or an empty one if it was lost or is damaged. `stack` closes it.
 
-    Raises CertificateError, and FolderError, also if there are no other nodes to copy lost data from.
+    Raises CertificateError, and DataDirectoryError, also if there are no other nodes to copy lost data from.
     """
     check_installed(config.engine)  # before the identity ties a new directory to this engine
     if config.name == first_process_name(config.name):  # a further process has the engine of the first
-        check_new_engine(config.engine, folder.identity())
-    stored = start_generation(folder, config, above_generation, tls)
-    folder.hide_engine()
+        check_new_engine(config.engine, directory.identity())
+    stored = start_generation(directory, config, above_generation, tls)
+    directory.hide_engine()
     sequenced = EngineOpener(
-        folder=folder,
+        directory=directory,
         identity=stored,
         seeds=[seed for seed in config.seeds if seed != config.http_address],
         open_engine=partial(open_engine, config.engine, memory=config.memory),
@@ -138,11 +138,11 @@ def open_storage(
         log=log_storage_warning,
         needs_new_engine_id=above_generation > 0,
     ).open()
-    identity = complete_adoption(folder, sequenced) or stored
+    identity = complete_adoption(directory, sequenced) or stored
     engine = CachedEngine(sequenced, config.row_cache_bytes) if config.row_cache_bytes else sequenced
     stack.callback(engine.close)
-    stack.callback(write_damage_note, folder, engine)
-    return OpenedDirectory(folder, identity, engine, sequenced)
+    stack.callback(write_damage_note, directory, engine)
+    return OpenedDirectory(directory, identity, engine, sequenced)
 
 
 def check_new_engine(engine: str, stored: Identity | None) -> None:
@@ -181,54 +181,54 @@ async def check_is_no_copy(
 
 
 def start_generation(
-    folder: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
+    directory: DataDirectory, config: NodeConfig, above_generation: int, tls: NodeTls | None = None
 ) -> Identity:
     """Increase the generation of the directory's node, at least to `above_generation` + 1, and store it.
 
     If the node has left its cluster, the directory gets a new node instead. An unnamed new node is named after its
-    certificate. Raises FolderError, and CertificateError if the certificate is for another node.
+    certificate. Raises DataDirectoryError, and CertificateError if the certificate is for another node.
     """
-    stored = folder.identity()
-    warn_of_other_user(folder.path)
+    stored = directory.identity()
+    warn_of_other_user(directory.path)
     default = tls.name if tls else f"node-{secrets.token_hex(3)}"
     name = config.name or (stored.name if stored else default)
     if tls is not None:
         tls.check_name(name)
     if (  # not None: the node had left, and the directory now has a new one
-        reuse_directory(folder, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine)
+        reuse_directory(directory, log_storage_warning, name=name, cluster=config.cluster, engine=config.engine)
         is not None
     ):
-        return folder.start_generation()
-    folder.open_identity(name=name, cluster=config.cluster, engine=config.engine)
+        return directory.start_generation()
+    directory.open_identity(name=name, cluster=config.cluster, engine=config.engine)
     if stored is not None and stored.generation == 0 and not stored.formed:
-        folder.renew_node_id()  # an image from the middle of the first start, which may have gone on with that id
+        directory.renew_node_id()  # an image from the middle of the first start, which may have gone on with that id
     if stored is not None and stored.name != name:
         reason = f"{rename_text(stored.name, name)}. {clone_advice(stored.name)}"
         get_logger("node").warning("node_renamed", old_name=stored.name, new_name=name, reason=reason)
-    return folder.start_generation(above_generation)
+    return directory.start_generation(above_generation)
 
 
-def warn_of_other_user(folder: Path) -> None:
+def warn_of_other_user(directory: Path) -> None:
     """Warn if this start locks out the user of the last one. It is not refused: a container may change its user."""
-    owner = identity_status(folder)
+    owner = identity_status(directory)
     if owner is not None and is_foreign(owner):
         last, now = user_text(owner.st_uid), user_text(os.geteuid())
-        chown = shlex.join(["chown", "-R", account_name(owner.st_uid) or str(owner.st_uid), str(folder)])
+        chown = shlex.join(["chown", "-R", account_name(owner.st_uid) or str(owner.st_uid), str(directory)])
         reason = f"the node last ran as {last}, and now writes files as {now}. Before it runs as {last} again: {chown}"
         get_logger("node").warning("node_user_changed", reason=reason)
 
 
-def complete_adoption(folder: DataDirectory, engine: Engine) -> Identity | None:
+def complete_adoption(directory: DataDirectory, engine: Engine) -> Identity | None:
     """Store the cluster in the directory's identity, in case a crash happened after it was stored in the engine.
 
-    Returns the directory's identity, which also changes if the engine was lost too early. Raises FolderError if the
-    identity belongs to another cluster.
+    Returns the directory's identity, which also changes if the engine was lost too early. Raises DataDirectoryError if
+    the identity belongs to another cluster.
     """
     topology = stored_topology(engine, TOPOLOGY_KEY)
     if topology is None:
-        return folder.identity()
-    folder.save_cluster(topology.cluster_id, formed=engine.get(FORMED_KEY) is not None)
-    return folder.pin_level(min(topology.feature_level, FEATURE_LEVEL))  # `ringhold recover` also stores topologies
+        return directory.identity()
+    directory.save_cluster(topology.cluster_id, formed=engine.get(FORMED_KEY) is not None)
+    return directory.pin_level(min(topology.feature_level, FEATURE_LEVEL))  # `ringhold recover` also stores topologies
 
 
 def log_storage_warning(event: str, /, **figures: object) -> None:

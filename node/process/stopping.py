@@ -51,7 +51,7 @@ def install_signal_handlers(signals: StopSignals, on_sigterm: Callable[[], None]
 
 def make_shutdown(
     node: RunningNode,
-    folder: DataDirectory,
+    directory: DataDirectory,
     config: NodeConfig,
     signals: StopSignals,
     stop: Callable[[ShutdownEvent], None],
@@ -62,7 +62,7 @@ def make_shutdown(
     def handle(event: ShutdownEvent) -> None:
         match event:
             case SelfRemoved():
-                folder.mark_left()
+                directory.mark_left()
                 reason = "the cluster has removed this node; its data directory gets a new node next"
                 logger.warning("node_removed", reason=reason)
             case StopDecided(action):

@@ -25,7 +25,7 @@ from ..server.listeners import bind
 from ..state.datadir.directory import DataDirectory, Identity, read_identity
 from ..state.datadir.disk_space import DirectoryDevice
 from ..state.datadir.process_directories import further_members, process_directory
-from ..state.storage.directory_lock import FolderError
+from ..state.storage.directory_lock import DataDirectoryError
 from .division import DivisionRefused, count_processes, fitting_processes, how_to_shrink, machine_name, shifted
 from .first_users import read_first_users
 from .lifetime import run_node
@@ -237,7 +237,7 @@ class MachineSupervisor:
     def _identity(self, child: SupervisedProcess) -> Identity | None:
         try:
             return read_identity(process_directory(self._machine.data_dir, child.number))
-        except FolderError:  # the process reports it at each start
+        except DataDirectoryError:  # the process reports it at each start
             return None
 
     async def _run_process(self, child: SupervisedProcess) -> tuple[int, bool]:

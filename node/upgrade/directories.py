@@ -34,12 +34,12 @@ from ..state.datadir.directory import (
     parse_identity,
 )
 from ..state.datadir.ownership import preserving_access
-from ..state.storage.directory_lock import DirectoryLock, FolderError
+from ..state.storage.directory_lock import DataDirectoryError, DirectoryLock
 
-OLD_FOLDER = "format-1"
+OLD_DIRECTORY = "format-1"
 """Keeps the old files."""
 
-NEW_FOLDER = "upgrade.new"
+NEW_DIRECTORY = "upgrade.new"
 """Has the new files until they are installed, and files that are being deleted."""
 
 NODE_FILES = ("engine", "engine.*", "mark", "synced-position", "cluster-secret", "ballast", "recovery-plan.json")
@@ -97,15 +97,15 @@ class UpgradeDirectory:
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.old_files = path / OLD_FOLDER
-        self.new_files = path / NEW_FOLDER
+        self.old_files = path / OLD_DIRECTORY
+        self.new_files = path / NEW_DIRECTORY
         version, content = _read_identity(path)
         self.journal = content if isinstance(content, Journal) else None
         self.identity = content.identity if isinstance(content, Journal) else content
         self.is_upgraded = version > 1
         if self.step is UpgradeStep.LOCKED:
             _, old = _read_identity(self.old_files)
-            assert isinstance(old, Identity), "only the folder itself gets a journal"
+            assert isinstance(old, Identity), "only the directory itself gets a journal"
             self.identity = old
         if self.is_unchanged and _node_files(self.old_files):
             raise UpgradeRefused(f"{path} has format 1, but {self.old_files} has data, too: move one of them away")
@@ -161,30 +161,32 @@ class UpgradeDirectory:
 @contextmanager
 def locked_directories(paths: Sequence[Path]) -> Iterator[list[UpgradeDirectory]]:
     """The directories, locked during the block. One of `ringhold dev` stands for its nodes. Raises UpgradeRefused."""
-    expanded = [each for path in paths for each in _node_folders(path)]
+    expanded = [each for path in paths for each in _node_directories(path)]
     if len({path.resolve() for path in expanded}) < len(expanded):
         raise UpgradeRefused("a data directory is given twice")
     with ExitStack() as stack:
         try:
             stack.enter_context(preserving_access(expanded))
-        except FolderError as error:
+        except DataDirectoryError as error:
             raise UpgradeRefused(str(error)) from error
         for path in expanded:
             try:
                 stack.callback(DirectoryLock(path, LOCK_FILE).release)
-            except FolderError as error:
+            except DataDirectoryError as error:
                 is_running = isinstance(error.__cause__, BlockingIOError)
                 raise UpgradeRefused(f"{error}: stop all nodes first" if is_running else str(error)) from error
-        folders = [UpgradeDirectory(path) for path in expanded]
+        directories = [UpgradeDirectory(path) for path in expanded]
         by_node: dict[str, UpgradeDirectory] = {}
-        for folder in folders:
-            first = by_node.setdefault(folder.identity.node_id, folder)
-            if first is not folder:
-                raise UpgradeRefused(f"{first.path} and {folder.path} are copies of one node: give only the newer one")
-        yield folders
+        for directory in directories:
+            first = by_node.setdefault(directory.identity.node_id, directory)
+            if first is not directory:
+                raise UpgradeRefused(
+                    f"{first.path} and {directory.path} are copies of one node: give only the newer one"
+                )
+        yield directories
 
 
-def _node_folders(path: Path) -> list[Path]:
+def _node_directories(path: Path) -> list[Path]:
     if (path / IDENTITY_FILE).is_file():
         return [path]
     nodes = sorted(each for each in path.iterdir() if re.fullmatch(r"node-[1-9]", each.name))
@@ -196,87 +198,92 @@ def _node_folders(path: Path) -> list[Path]:
     return found
 
 
-def _read_identity(folder: Path) -> tuple[int, Identity | Journal]:
-    path = folder / IDENTITY_FILE
+def _read_identity(directory: Path) -> tuple[int, Identity | Journal]:
+    path = directory / IDENTITY_FILE
     try:
         return decode_identity_file(path.read_bytes())
     except ValueError as error:
         raise UpgradeRefused(f"{path} is damaged, or of a later release: {error}") from error
 
 
-def is_exchange_due(folders: Sequence[UpgradeDirectory]) -> bool:
+def is_exchange_due(directories: Sequence[UpgradeDirectory]) -> bool:
     """Whether the new files are complete, and only `exchange_files` is left to do.
 
     Raises UpgradeRefused if the directories are not at steps of one upgrade, or if one of that upgrade is missing.
     """
-    given = {folder.identity.node_id for folder in folders}
-    for folder in folders:
-        if folder.step in (UpgradeStep.DISCARDING, UpgradeStep.RESTORING):
-            raise UpgradeRefused(f"a revert of {folder.path} was interrupted: run it again, with --revert")
-        together = folder.journal.nodes if folder.journal else {}
+    given = {directory.identity.node_id for directory in directories}
+    for directory in directories:
+        if directory.step in (UpgradeStep.DISCARDING, UpgradeStep.RESTORING):
+            raise UpgradeRefused(f"a revert of {directory.path} was interrupted: run it again, with --revert")
+        together = directory.journal.nodes if directory.journal else {}
         if missing := sorted(name for node_id, name in together.items() if node_id not in given):
             raise UpgradeRefused(
-                f"the interrupted upgrade of {folder.path} includes {', '.join(missing)}: give the same directories "
+                f"the interrupted upgrade of {directory.path} includes {', '.join(missing)}: give the same directories "
                 "as before, or roll back with --revert"
             )
-    changed = next((folder for folder in folders if not folder.is_unchanged), None)
+    changed = next((directory for directory in directories if not directory.is_unchanged), None)
     if changed is None:
         return False
-    old = next((folder for folder in folders if not folder.is_upgraded and folder.journal is None), None)
+    old = next(
+        (directory for directory in directories if not directory.is_upgraded and directory.journal is None), None
+    )
     if old is not None:
         raise UpgradeRefused(
             f"{old.path} has format 1, but {changed.path} a later one. If they belong to one cluster, roll back with "
             f"--revert and upgrade all directories together, or empty {old.path}, so that it joins as a new node"
         )
-    ids = {folder.journal.cluster_id if folder.journal else folder.identity.cluster_id for folder in folders}
+    ids = {
+        directory.journal.cluster_id if directory.journal else directory.identity.cluster_id
+        for directory in directories
+    }
     if len(ids - {""}) > 1:
         raise UpgradeRefused("the directories belong to different clusters, or to different upgrades of one")
     return True
 
 
-def lock_for_exchange(folders: Sequence[UpgradeDirectory], identities: Sequence[Identity], cluster_id: str) -> None:
+def lock_for_exchange(directories: Sequence[UpgradeDirectory], identities: Sequence[Identity], cluster_id: str) -> None:
     """Give each directory its journal. The new files of all of them must be durable."""
     nodes = {identity.node_id: identity.name for identity in identities}
-    for folder, identity in zip(folders, identities, strict=True):
-        make_directory(folder.old_files)
-        write_durably(folder.old_files / IDENTITY_FILE, (folder.path / IDENTITY_FILE).read_bytes())
-        folder.write_journal(Journal(UpgradeStep.LOCKED, identity, cluster_id, nodes))
+    for directory, identity in zip(directories, identities, strict=True):
+        make_directory(directory.old_files)
+        write_durably(directory.old_files / IDENTITY_FILE, (directory.path / IDENTITY_FILE).read_bytes())
+        directory.write_journal(Journal(UpgradeStep.LOCKED, identity, cluster_id, nodes))
 
 
-def exchange_files(folders: Sequence[UpgradeDirectory]) -> None:
+def exchange_files(directories: Sequence[UpgradeDirectory]) -> None:
     """Put the new files in the place of the old ones, from any step of an upgrade."""
-    for folder in _at(folders, UpgradeStep.LOCKED):
-        folder.advance(UpgradeStep.KEEPING)
-    for folder in _at(folders, UpgradeStep.KEEPING):
-        _move_node_files(folder.path, folder.old_files)
-        folder.advance(UpgradeStep.INSTALLING)
-    for folder in _at(folders, UpgradeStep.INSTALLING):
-        if folder.new_files.exists():
-            _move_node_files(folder.new_files, folder.path)
-            _delete(folder.new_files)
-    for folder in _at(folders, UpgradeStep.INSTALLING):
-        assert folder.journal is not None
-        identity = folder.journal.identity
-        write_durably(folder.path / IDENTITY_FILE, format_identity(identity))
-        folder.identity, folder.journal, folder.is_upgraded = identity, None, True
+    for directory in _at(directories, UpgradeStep.LOCKED):
+        directory.advance(UpgradeStep.KEEPING)
+    for directory in _at(directories, UpgradeStep.KEEPING):
+        _move_node_files(directory.path, directory.old_files)
+        directory.advance(UpgradeStep.INSTALLING)
+    for directory in _at(directories, UpgradeStep.INSTALLING):
+        if directory.new_files.exists():
+            _move_node_files(directory.new_files, directory.path)
+            _delete(directory.new_files)
+    for directory in _at(directories, UpgradeStep.INSTALLING):
+        assert directory.journal is not None
+        identity = directory.journal.identity
+        write_durably(directory.path / IDENTITY_FILE, format_identity(identity))
+        directory.identity, directory.journal, directory.is_upgraded = identity, None, True
 
 
-def restore_old_files(folders: Sequence[UpgradeDirectory]) -> None:
+def restore_old_files(directories: Sequence[UpgradeDirectory]) -> None:
     """Delete the new files and put the old ones back, from any step of an upgrade or a revert."""
-    for folder in folders:
-        if folder.is_upgraded or folder.step is UpgradeStep.INSTALLING:
-            folder.advance(UpgradeStep.DISCARDING)
-        elif folder.step in (UpgradeStep.LOCKED, UpgradeStep.KEEPING):
-            folder.advance(UpgradeStep.RESTORING)
-    for folder in _at(folders, UpgradeStep.DISCARDING):
-        for path in _node_files(folder.path):
+    for directory in directories:
+        if directory.is_upgraded or directory.step is UpgradeStep.INSTALLING:
+            directory.advance(UpgradeStep.DISCARDING)
+        elif directory.step in (UpgradeStep.LOCKED, UpgradeStep.KEEPING):
+            directory.advance(UpgradeStep.RESTORING)
+    for directory in _at(directories, UpgradeStep.DISCARDING):
+        for path in _node_files(directory.path):
             _delete(path)
-        sync_directory(folder.path)
-        folder.advance(UpgradeStep.RESTORING)
-    for folder in _at(folders, UpgradeStep.RESTORING):
-        _move_node_files(folder.old_files, folder.path)
-    for folder in folders:
-        folder.reset()
+        sync_directory(directory.path)
+        directory.advance(UpgradeStep.RESTORING)
+    for directory in _at(directories, UpgradeStep.RESTORING):
+        _move_node_files(directory.old_files, directory.path)
+    for directory in directories:
+        directory.reset()
 
 
 def size_on_disk(path: Path) -> int:
@@ -284,12 +291,12 @@ def size_on_disk(path: Path) -> int:
     return sum(file.stat().st_size for file in path.rglob("*") if file.is_file())
 
 
-def _at(folders: Sequence[UpgradeDirectory], step: UpgradeStep) -> list[UpgradeDirectory]:
-    return [folder for folder in folders if folder.step is step]
+def _at(directories: Sequence[UpgradeDirectory], step: UpgradeStep) -> list[UpgradeDirectory]:
+    return [directory for directory in directories if directory.step is step]
 
 
-def _node_files(folder: Path) -> list[Path]:
-    return sorted(path for pattern in NODE_FILES for path in folder.glob(pattern))
+def _node_files(directory: Path) -> list[Path]:
+    return sorted(path for pattern in NODE_FILES for path in directory.glob(pattern))
 
 
 def _move_node_files(source: Path, target: Path) -> None:

@@ -35,20 +35,20 @@ class OldCluster:
     losses: dict[str, str]
 
 
-def open_old_cluster(folders: Sequence[UpgradeDirectory], stack: ExitStack) -> OldCluster:
+def open_old_cluster(directories: Sequence[UpgradeDirectory], stack: ExitStack) -> OldCluster:
     """Open all engines, which `stack` closes. Raises UpgradeRefused unless the directories belong to one cluster."""
-    first = next((folder for folder in folders if folder.identity.cluster_id), folders[0])
+    first = next((directory for directory in directories if directory.identity.cluster_id), directories[0])
     cluster, cluster_id = first.identity.cluster, first.identity.cluster_id
     nodes, losses = [], {}
-    for folder in folders:
-        identity = folder.identity
+    for directory in directories:
+        identity = directory.identity
         if identity.cluster != cluster or identity.cluster_id not in ("", cluster_id):
             raise UpgradeRefused(
-                f"{first.path} belongs to the cluster {cluster} with id {cluster_id}, but {folder.path} to "
+                f"{first.path} belongs to the cluster {cluster} with id {cluster_id}, but {directory.path} to "
                 f"{identity.cluster} with id {identity.cluster_id or 'none'}: give the directories of one cluster"
             )
         try:
-            node = _open_node(folder, stack)
+            node = _open_node(directory, stack)
         except Damaged as damage:
             if identity.cluster_id:  # otherwise it has promised nothing
                 losses[identity.node_id] = str(damage)
@@ -57,7 +57,7 @@ def open_old_cluster(folders: Sequence[UpgradeDirectory], stack: ExitStack) -> O
             cluster_id = cluster_id or node.topology.cluster_id
             if node.topology.cluster_id != cluster_id:
                 raise UpgradeRefused(
-                    f"the engine in {folder.path} belongs to another cluster than {first.path}. If a recovery was "
+                    f"the engine in {directory.path} belongs to another cluster than {first.path}. If a recovery was "
                     "interrupted, complete it with the earlier release"
                 )
         nodes.append(node)
@@ -65,15 +65,15 @@ def open_old_cluster(folders: Sequence[UpgradeDirectory], stack: ExitStack) -> O
     return OldCluster([node for node in nodes if node.id not in losses], losses)
 
 
-def _open_node(folder: UpgradeDirectory, stack: ExitStack) -> OldNode:
+def _open_node(directory: UpgradeDirectory, stack: ExitStack) -> OldNode:
     """Open and verify a node's engine. Raises Damaged if the earlier release would not use it either."""
-    if (folder.path / "engine.damaged").exists():
+    if (directory.path / "engine.damaged").exists():
         raise Damaged("the node has found its engine damaged")
     try:
-        synced = read_position_file(folder.path / "mark").position
+        synced = read_position_file(directory.path / "mark").position
     except PositionLost as lost:
         raise Damaged(f"the file 'mark' {lost}") from lost
-    engine = stack.enter_context(open_old_engine(folder.identity.engine, folder.path / "engine"))
+    engine = stack.enter_context(open_old_engine(directory.identity.engine, directory.path / "engine"))
     stored = engine.get(node_key("~batch"))
     position = NO_POSITION if stored is None else EnginePosition.decode(stored)
     if position.engine_id != synced.engine_id or position.sequence < synced.sequence:
@@ -83,7 +83,7 @@ def _open_node(folder: UpgradeDirectory, stack: ExitStack) -> OldNode:
     with suppress(Damaged):  # the topology is in the logs and on the other nodes, too
         if (row := engine.get(row_key(SYSTEM_GROUP, b"topology"))) and topology:
             topology = max(topology, decode_old_topology(decode_old_row(row).value), key=lambda each: each.epoch)
-    return OldNode(folder.identity.node_id, folder.identity.name, engine, position, topology)
+    return OldNode(directory.identity.node_id, directory.identity.name, engine, position, topology)
 
 
 def _outdated_copies(nodes: Sequence[OldNode]) -> dict[str, str]:

@@ -130,10 +130,10 @@ def new_rows(key: bytes, record: StoredRecord, partitions: int) -> tuple[int, in
 
 
 def plan_upgrade(
-    folders: Sequence[UpgradeDirectory], cluster: OldCluster, cluster_id: str, progress: Callable[[float], None]
+    directories: Sequence[UpgradeDirectory], cluster: OldCluster, cluster_id: str, progress: Callable[[float], None]
 ) -> UpgradePlan:
     """Read all data and plan the new cluster `cluster_id`. `progress` gets the fraction read. Raises UpgradeRefused."""
-    names = {folder.identity.node_id: folder.identity.name for folder in folders}
+    names = {directory.identity.node_id: directory.identity.name for directory in directories}
     warnings = [f"the data of {names[node_id]} is not used: {loss}" for node_id, loss in cluster.losses.items()]
     known = [node.topology for node in cluster.nodes if node.topology is not None]
     if not known:
@@ -144,7 +144,7 @@ def plan_upgrade(
     replicas = {group: list(_replicas(cluster, group, warnings)) for group in old.groups}
     _check_majorities(replicas, old, names, cluster.losses)
     old = _final_topology(old, newest_replica(replicas.pop(SYSTEM_GROUP)))
-    left = {folder.identity.node_id for folder in folders if folder.identity.left}
+    left = {directory.identity.node_id for directory in directories if directory.identity.left}
     plan = UpgradePlan(_new_topology(old, cluster_id, names.keys() - left), warnings)
     plan.warnings += [
         f"the directory of {node.name} is not given: the node is removed, and can join again with an empty directory"
@@ -275,15 +275,15 @@ def _needed_settings(plan: UpgradePlan) -> Iterator[str]:
         yield "a node that other machines can reach now starts only with TLS or with --insecure"
 
 
-def check_free_space(plan: UpgradePlan, folders: Sequence[UpgradeDirectory]) -> None:
+def check_free_space(plan: UpgradePlan, directories: Sequence[UpgradeDirectory]) -> None:
     """Check that each device has room for its new files and the default reserve. Raises UpgradeRefused."""
     by_device: dict[int, list[UpgradeDirectory]] = {}
-    for folder in folders:
-        by_device.setdefault(folder.path.stat().st_dev, []).append(folder)
+    for directory in directories:
+        by_device.setdefault(directory.path.stat().st_dev, []).append(directory)
     for sharing in by_device.values():
         space = read_disk_space(sharing[0].path)
-        free = space.free_bytes + sum(size_on_disk(folder.new_files) for folder in sharing)
-        needed = sum(plan.needed_bytes(folder.identity.node_id) for folder in sharing)
+        free = space.free_bytes + sum(size_on_disk(directory.new_files) for directory in sharing)
+        needed = sum(plan.needed_bytes(directory.identity.node_id) for directory in sharing)
         needed += reserve_in_bytes(None, space.total_bytes)
         if free < needed:
             raise UpgradeRefused(

@@ -67,23 +67,29 @@ class EngineWriter:
 
 
 async def write_new_files(
-    plan: UpgradePlan, folders: Sequence[UpgradeDirectory], progress: Callable[[float], None]
+    plan: UpgradePlan, directories: Sequence[UpgradeDirectory], progress: Callable[[float], None]
 ) -> None:
     """Write the new files durably. `progress` gets the fraction written. Raises Damaged, EngineFailed, OSError.
 
     Format 1 has no cluster secret. Each directory gets the same new one, where a node looks for it by default.
     """
     secret = secrets.token_hex(32).encode() + b"\n"
-    for folder in folders:
-        make_directory(folder.new_files)
-        write_durably(folder.new_files / SECRET_FILE, secret)
-    members = {folder.identity.node_id: folder for folder in folders if plan.topology.node(folder.identity.node_id)}
+    for directory in directories:
+        make_directory(directory.new_files)
+        write_durably(directory.new_files / SECRET_FILE, secret)
+    members = {
+        directory.identity.node_id: directory
+        for directory in directories
+        if plan.topology.node(directory.identity.node_id)
+    }
     topology = plan.topology
     with ExitStack() as stack:
         writers = {}
-        for node_id, folder in members.items():
-            make_directory(folder.new_files / "engine")  # private, also once it has moved into the data directory
-            engine = stack.enter_context(closing(open_engine(folder.identity.engine, folder.new_files / "engine")))
+        for node_id, directory in members.items():
+            make_directory(directory.new_files / "engine")  # private, also once it has moved into the data directory
+            engine = stack.enter_context(
+                closing(open_engine(directory.identity.engine, directory.new_files / "engine"))
+            )
             engine.allow_format(FORMAT)
             while await engine.maintain():  # converts the files while they are empty
                 pass
@@ -94,14 +100,14 @@ async def write_new_files(
                 for node_id in topology.targets_of(group):
                     await writers[node_id].add(rows, size + len(rows) * (len(key) + ROW_OVERHEAD_BYTES))
             progress(old_group / topology.partitions)
-        for node_id, folder in members.items():
+        for node_id, directory in members.items():
             batch = writers[node_id].batch
             _stage_groups(plan, node_id, batch)
             _stage_members(plan, node_id, members, batch)
-            engine_id = new_engine_id(folder.identity.generation, secrets.randbits, by_recovery=True)
+            engine_id = new_engine_id(directory.identity.generation, secrets.randbits, by_recovery=True)
             batch.put(POSITION_KEY, EnginePosition(engine_id, 1).encode())
             writers[node_id].write()
-            write_position_file(folder.new_files / POSITION_FILE, EnginePosition(engine_id, 1))
+            write_position_file(directory.new_files / POSITION_FILE, EnginePosition(engine_id, 1))
 
 
 def _stage_groups(plan: UpgradePlan, node_id: str, batch: WriteBatch) -> None:
@@ -124,23 +130,27 @@ def _state(plan: UpgradePlan, group: int) -> GroupState:
     return state
 
 
-def _stage_members(plan: UpgradePlan, node_id: str, folders: dict[str, UpgradeDirectory], batch: WriteBatch) -> None:
+def _stage_members(
+    plan: UpgradePlan, node_id: str, directories: dict[str, UpgradeDirectory], batch: WriteBatch
+) -> None:
     """Store the other nodes as gossip members, so that a node finds them although its seeds are gone."""
     for node in plan.topology.nodes:
         if node.id != node_id:
             described = NodeDescriptor(**{name: getattr(node, name) for name in NodeDescriptor.__slots__})
-            member = Member(described, folders[node.id].identity.generation, 0, 0, MemberState.LEFT, topology_epoch=1)
+            member = Member(
+                described, directories[node.id].identity.generation, 0, 0, MemberState.LEFT, topology_epoch=1
+            )
             batch.put(member_key(node.id), add_checksum(encode(member)))
 
 
-def verify_new_files(plan: UpgradePlan, folder: UpgradeDirectory) -> None:
+def verify_new_files(plan: UpgradePlan, directory: UpgradeDirectory) -> None:
     """Open the new engine, and compare all its rows with the plan. Raises UpgradeRefused, Damaged, EngineFailed."""
-    node_id = folder.identity.node_id
+    node_id = directory.identity.node_id
     if plan.topology.node(node_id) is None:
         return
     limit = max(1, min(SCAN_ROWS_MAX, SCAN_BYTES_MAX // (1 + plan.largest["value_bytes_max"])))
-    with closing(open_engine(folder.identity.engine, folder.new_files / "engine")) as engine:
-        synced = read_position_file(folder.new_files / POSITION_FILE)
+    with closing(open_engine(directory.identity.engine, directory.new_files / "engine")) as engine:
+        synced = read_position_file(directory.new_files / POSITION_FILE)
         is_equal = find_engine_loss(engine, synced, plan.topology.cluster_id) is None
         for group in plan.groups_of(node_id):
             found = RowTotals()
@@ -148,7 +158,7 @@ def verify_new_files(plan: UpgradePlan, folder: UpgradeDirectory) -> None:
                 found.add(*row)
             is_equal &= found == plan.totals[group].rows and load_state(engine, group) == _state(plan, group)
     if not is_equal:
-        raise UpgradeRefused(f"the new files in {folder.path} differ from what was written: check the device")
+        raise UpgradeRefused(f"the new files in {directory.path} differ from what was written: check the device")
 
 
 def _rows(engine: Engine, group: int, limit: int) -> Iterator[Row]:

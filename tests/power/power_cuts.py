@@ -17,7 +17,7 @@ from typing import TypeAlias
 
 from support.engine_writer import all_rows, batch_number, last_batch_number, rows_after_batch
 
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import Engine, EngineFailed, Row
 
 from .disk import Content, Disk, Names, read_files, write_files
@@ -188,7 +188,7 @@ class PowerCuts:
                 if wrong is None:
                     write_after(engine, last)
             return wrong or self._check_reopened(last + BATCHES_AFTER_CUT)
-        except (EngineFailed, FolderError) as error:
+        except (EngineFailed, DataDirectoryError) as error:
             return f"{type(error).__name__}: {error}"
 
     def _check_rows(self, engine: Engine, last: int, known: WriterProgress) -> str | None:

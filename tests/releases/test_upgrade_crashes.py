@@ -12,7 +12,7 @@ from releases.upgraded_folders import files_of, format_of, is_killed_at, stored_
 from support.releases import RELEASE_0_1_FORMAT_1
 
 from ringhold.node.state.datadir.directory import DataDirectory
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 
 pytestmark = pytest.mark.long
 
@@ -55,7 +55,7 @@ def assert_one_release_at_most_starts(cluster):
     for directory in cluster.directories:
         if format_of(directory) <= 1:
             folder = DataDirectory(directory)
-            with pytest.raises(FolderError, match="ringhold upgrade"):
+            with pytest.raises(DataDirectoryError, match="ringhold upgrade"):
                 folder.identity()
             folder.close()
     if max(formats) > 1:

@@ -157,7 +157,7 @@ class ClockedStore:
     def __str__(self):
         return "memory"
 
-    def folders(self):
+    def directories(self):
         return list({name.partition("/")[0] for name in self.names_after("", "")})
 
     def is_link(self, _folder):

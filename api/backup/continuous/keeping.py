@@ -16,7 +16,7 @@ from ..restored_quotas import present_quotas
 from ..retrier import Retrier
 from ..saved_positions import has_records
 from ..snapshots import BEGIN_TIMEOUT_S
-from ..stores import FolderStore
+from ..stores import DirectoryStore
 from ..workers import BackupEvents
 from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
@@ -59,7 +59,9 @@ def keep_standby(
         while not stop.is_set() and is_still_in_charge(client, standby, retrier, stop):
             if (newest := newest_point_after(destination, point.name)) is None:
                 # A local directory is cheap to list, so it is polled at least four times per restore point.
-                stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
+                stop.wait(
+                    min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, DirectoryStore) else POLL_S
+                )
             elif not standby.has(point := newest.read()):
                 standby.apply(point, standby.read_changes(destination, point))
     except RingholdError as error:

@@ -93,7 +93,7 @@ def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSe
         problem = next(problems_of(series, own, previous, reader.series), "")
         if not series.is_listed:
             described.append(as_summarized(series, summaries[series.id], own[-1], problem, follows_gap=follows_gap))
-        elif series.written_s or series.size:  # a bucket with versions also lists removed folders
+        elif series.written_s or series.size:  # a bucket with versions also lists removed directories
             described.append(as_listed(series, own, problem, follows_gap=follows_gap))
     return described
 
@@ -171,10 +171,10 @@ def prunable_series(
     if not reader.series:
         return []
     removed = {each.id for each in pruned}
-    folders = [each for each in destination.backups() if each.id not in removed]
-    manifests = dict(zip(folders, parallel_map(readable_manifest, folders), strict=True))
+    directories = [each for each in destination.backups() if each.id not in removed]
+    manifests = dict(zip(directories, parallel_map(readable_manifest, directories), strict=True))
     # Only these are listed: a backup of 100 GB has 100,000 files.
-    others = list(filter(None, parallel_map(describe_backup, [each for each in folders if not manifests[each]])))
+    others = list(filter(None, parallel_map(describe_backup, [each for each in directories if not manifests[each]])))
     if any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in others):
         return []  # any point may continue a backup whose manifest is lost
     staying = list(filter(None, [*manifests.values(), *(each.manifest for each in others)]))

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ..contents import POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, ArchivedRecord
-from ..destination import BackupDestination, FolderFiles
+from ..destination import BackupDestination, DirectoryFiles
 from ..errors import BackupDamaged
 from ..stores import StoredFile
 from .restore_points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, points_among
 
 
-class SeriesFiles(FolderFiles):
+class SeriesFiles(DirectoryFiles):
     def head(self) -> SeriesHead:
         head = self.read_document(SERIES_HEAD, SeriesHead)
         if head is None:
@@ -71,7 +71,7 @@ def series_named(destination: BackupDestination, series_id: str) -> SeriesFiles:
 
 def series_ids(destination: BackupDestination) -> list[str]:
     """The ids of all series, the oldest first."""
-    return sorted(filter(SERIES_ID.fullmatch, destination.store.folders()))
+    return sorted(filter(SERIES_ID.fullmatch, destination.store.directories()))
 
 
 def point_named(destination: BackupDestination, name: str) -> PointFile:

@@ -10,7 +10,7 @@ from ...client import Client
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions
 from ..origins import readable_manifests
-from ..stores import FolderStore
+from ..stores import DirectoryStore
 from ..workers import BackupEvents
 from .series import series_ids, series_named
 
@@ -21,7 +21,7 @@ ENDED_JOURNALS_MAX = 4
 def default_slot(destination: BackupDestination) -> str:
     """The default slot name of a destination. It is derived without reading the destination, which may be lost."""
     place = str(destination)
-    if isinstance(destination.store, FolderStore):
+    if isinstance(destination.store, DirectoryStore):
         place = str(Path(place).absolute())
     return "".join(each if each.isprintable() else "?" for each in place[-SLOT_CHARACTERS_MAX:])
 

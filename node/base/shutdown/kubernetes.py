@@ -62,9 +62,9 @@ class AccountUnreadable(StopActionUnknown):
 
 @dataclass(frozen=True, slots=True)
 class ServiceAccount:
-    """The files `token`, `ca.crt` and `namespace` that the kubelet creates in `folder`."""
+    """The files `token`, `ca.crt` and `namespace` that the kubelet creates in `directory`."""
 
-    folder: Path
+    directory: Path
 
     def token(self) -> str:
         """The bearer token. Raises AccountUnreadable."""
@@ -81,7 +81,7 @@ class ServiceAccount:
         key identifiers that RFC 5280 requires.
         """
         try:
-            context = ssl.create_default_context(cafile=str(self.folder / "ca.crt"))
+            context = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))
         except (OSError, ssl.SSLError) as error:
             raise self._unreadable("ca.crt", error) from error
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
@@ -89,15 +89,15 @@ class ServiceAccount:
 
     def _read(self, file: str) -> str:
         try:
-            text = read_at_most(self.folder / file, TOKEN_BYTES_MAX).decode("ascii").strip()
+            text = read_at_most(self.directory / file, TOKEN_BYTES_MAX).decode("ascii").strip()
         except (OSError, UnicodeDecodeError) as error:
             raise self._unreadable(file, error) from error
         if not text or not text.isprintable():
-            raise AccountUnreadable(f"{self.folder / file} contains no {file}")
+            raise AccountUnreadable(f"{self.directory / file} contains no {file}")
         return text
 
     def _unreadable(self, file: str, error: OSError | ValueError) -> AccountUnreadable:
-        return AccountUnreadable(f"{self.folder / file} can't be read: {error}")
+        return AccountUnreadable(f"{self.directory / file} can't be read: {error}")
 
 
 class StatefulSetApi:

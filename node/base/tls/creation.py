@@ -47,8 +47,8 @@ class CertificateFiles:
     key: Path
 
     @classmethod
-    def of(cls, folder: Path, name: str) -> Self:
-        return cls(folder / f"{name}.crt", folder / f"{name}.key")
+    def of(cls, directory: Path, name: str) -> Self:
+        return cls(directory / f"{name}.crt", directory / f"{name}.key")
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,10 +57,10 @@ class CreatedCertificate:
     expires_at: datetime
 
 
-def create_authority(folder: Path, cluster: str, days: int = AUTHORITY_DAYS) -> CreatedCertificate:
-    """Create the CA of a cluster in `folder`, as ca.crt and ca.key. Raises CertificateError."""
+def create_authority(directory: Path, cluster: str, days: int = AUTHORITY_DAYS) -> CreatedCertificate:
+    """Create the CA of a cluster in `directory`, as ca.crt and ca.key. Raises CertificateError."""
     check_labels(cluster)
-    files, key, now = CertificateFiles.of(folder, "ca"), ec.generate_private_key(ec.SECP256R1()), current_time()
+    files, key, now = CertificateFiles.of(directory, "ca"), ec.generate_private_key(ec.SECP256R1()), current_time()
     check_absent(files, "another CA needs another directory")
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Ringhold CA {secrets.token_hex(4)}")])
     builder = (
@@ -76,17 +76,20 @@ def create_authority(folder: Path, cluster: str, days: int = AUTHORITY_DAYS) -> 
 
 @dataclass(frozen=True, slots=True)
 class CertificateAuthority:
-    """The CA of a cluster, with its key. `folder` gets the certificates that it signs."""
+    """The CA of a cluster, with its key. `directory` gets the certificates that it signs."""
 
-    folder: Path
+    directory: Path
     cluster: str
     certificate: x509.Certificate
     key: Key | rsa.RSAPrivateKey
 
     @classmethod
-    def load(cls, folder: Path, cluster: str | None = None) -> Self:
-        """The CA in `folder`. `cluster` is needed unless `create_authority` has created it. Raises CertificateError."""
-        files = CertificateFiles.of(folder, "ca")
+    def load(cls, directory: Path, cluster: str | None = None) -> Self:
+        """The CA in `directory`. `cluster` is needed unless `create_authority` has created it.
+
+        Raises CertificateError.
+        """
+        files = CertificateFiles.of(directory, "ca")
         try:
             certificate = x509.load_pem_x509_certificate(read_pem(files.certificate))
             key = serialization.load_pem_private_key(read_pem(files.key), password=None)
@@ -110,7 +113,7 @@ class CertificateAuthority:
             raise CertificateError(f"{files.certificate} is not the certificate of a CA with an RSA or ECDSA key")
         if key.public_key() != certificate.public_key():
             raise CertificateError(f"{files.key} is not the key of {files.certificate}")
-        return cls(folder, cluster, certificate, key)
+        return cls(directory, cluster, certificate, key)
 
     def create_node(
         self, name: str, hosts: Sequence[str], days: int = CERTIFICATE_DAYS, *, replace: bool = False
@@ -125,7 +128,7 @@ class CertificateAuthority:
         names = [cluster_server_name(self.cluster), node_server_name(self.cluster, name), *LOCAL_HOSTS]
         if is_host(name, in_brackets=False):
             names.append(name)
-        kept = hosts_in(CertificateFiles.of(self.folder, name).certificate) if replace and not hosts else []
+        kept = hosts_in(CertificateFiles.of(self.directory, name).certificate) if replace and not hosts else []
         alternatives = list(dict.fromkeys([*map(general_name, (*names, *hosts)), *kept]))
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return self._create(Subject(self.cluster, "node", name), alternatives, usages, days, replace=replace)
@@ -145,7 +148,7 @@ class CertificateAuthority:
         *,
         replace: bool,
     ) -> CreatedCertificate:
-        files = CertificateFiles.of(self.folder, subject.name)
+        files = CertificateFiles.of(self.directory, subject.name)
         if subject.name == "ca":
             raise CertificateError(f"{files.certificate} is the certificate of the CA: choose another name")
         if not replace:
@@ -153,7 +156,9 @@ class CertificateAuthority:
         now, key = current_time(), ec.generate_private_key(ec.SECP256R1())
         authority_end = self.certificate.not_valid_after_utc
         if authority_end <= now:
-            raise CertificateError(f"the CA in {self.folder} has expired on {authority_end:%Y-%m-%d}: create a new one")
+            raise CertificateError(
+                f"the CA in {self.directory} has expired on {authority_end:%Y-%m-%d}: create a new one"
+            )
         names = [x509.UniformResourceIdentifier(subject.uri), *alternatives]
         key_id = extension_of(self.certificate, x509.SubjectKeyIdentifier)  # tools derive it in different ways
         authority_key = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(

@@ -29,7 +29,7 @@ def parse_days(given: str | int) -> int:
     raise typer.BadParameter(f"{given} is not a whole number of days from 1 to {DAYS_MAX}, such as 90 or 90d")
 
 
-Folder = Annotated[Path, option("--dir DIR", "Directory of the CA and the certificates.")]
+DirectoryOption = Annotated[Path, option("--dir DIR", "Directory of the CA and the certificates.")]
 Days = Annotated[int, option("--days N", "Days until it expires.", parser=parse_days)]
 Replace = Annotated[bool, option("--replace", "Replace an existing certificate and its key.")]
 Cluster = Annotated[str | None, option("--cluster NAME", "Name of the cluster, if another tool has created the CA.")]
@@ -48,7 +48,7 @@ certs = app.group(
 @certs.subcommand("create-ca", "ringhold certs create-ca", "ringhold certs create-ca --cluster shop")
 def create_ca(
     cluster: Annotated[str, option("--cluster NAME", "Name of the cluster, as in `serve --cluster`.")] = "ringhold",
-    folder: Folder = Path("certs"),
+    directory: DirectoryOption = Path("certs"),
     days: Days = 3_650,
 ) -> None:
     """Create the certificate authority (CA) of a cluster.
@@ -60,7 +60,7 @@ def create_ca(
     from ...config import check_name
 
     try:
-        created = create_authority(folder, check_name(cluster), days)
+        created = create_authority(directory, check_name(cluster), days)
     except CertificateError as error:
         raise CommandFailed(str(error)) from error
     except ValueError as error:
@@ -84,7 +84,7 @@ def create_node(
         ),
     ] = None,
     *,
-    folder: Folder = Path("certs"),
+    directory: DirectoryOption = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
     cluster: Cluster = None,
@@ -95,8 +95,8 @@ def create_node(
     With `--replace` and without HOST, the new certificate has the same hosts as the old one. The node uses it without a
     restart.
     """
-    with authority(folder, name, cluster) as loaded:
-        signer = dataclasses.replace(loaded, folder=out_dir or folder)
+    with authority(directory, name, cluster) as loaded:
+        signer = dataclasses.replace(loaded, directory=out_dir or directory)
         created = signer.create_node(name, hosts or [], days, replace=replace)
     report(f"the certificate of the node {name}", created, certificate="", key="keep it secret")
 
@@ -104,7 +104,7 @@ def create_node(
 @certs.subcommand("create-user", "ringhold certs create-user alice")
 def create_user(
     name: Annotated[str, argument("NAME", "Name of the user.")],
-    folder: Folder = Path("certs"),
+    directory: DirectoryOption = Path("certs"),
     days: Days = 365,
     replace: Replace = False,
     cluster: Cluster = None,
@@ -113,14 +113,14 @@ def create_user(
 
     Nodes that run with `--tls-client-auth` accept only clients with a certificate.
     """
-    with authority(folder, name, cluster) as signer:
+    with authority(directory, name, cluster) as signer:
         created = signer.create_user(name, days, replace=replace)
     report(f"the certificate of the user {name}", created, certificate="", key="keep it secret")
 
 
 @contextmanager
-def authority(folder: Path, name: str, cluster: str | None) -> "Iterator[CertificateAuthority]":
-    """The CA in `folder`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
+def authority(directory: Path, name: str, cluster: str | None) -> "Iterator[CertificateAuthority]":
+    """The CA in `directory`, to sign a certificate for `name`. Raises CommandFailed, also for the block."""
     from ...base.tls.creation import CertificateAuthority
     from ...base.tls.errors import CertificateError
     from ...config import check_name
@@ -132,7 +132,7 @@ def authority(folder: Path, name: str, cluster: str | None) -> "Iterator[Certifi
     except ValueError as error:
         raise UsageError(str(error)) from error
     try:
-        yield CertificateAuthority.load(folder, cluster)
+        yield CertificateAuthority.load(directory, cluster)
     except CertificateError as error:
         raise CommandFailed(str(error)) from error
 

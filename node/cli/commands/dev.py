@@ -59,8 +59,8 @@ def dev(
 
     from ...local.children import local_nodes
 
-    with data_folder(data_dir, nodes) as folder:
-        raise typer.Exit(asyncio.run(run_dev(local_nodes(folder, range(base_port, base_port + 2 * nodes)))))
+    with data_directory(data_dir, nodes) as directory:
+        raise typer.Exit(asyncio.run(run_dev(local_nodes(directory, range(base_port, base_port + 2 * nodes)))))
 
 
 async def run_dev(nodes: "Sequence[LocalNode]") -> int:
@@ -97,7 +97,7 @@ def raise_if_failed(failures: Sequence[str]) -> None:
 
 
 @contextmanager
-def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
+def data_directory(given: Path | None, nodes: int) -> Iterator[Path]:
     """The parent of the nodes' data directories: the given directory, or a temporary one that is deleted at the end.
 
     Raises CommandFailed if it belongs to another command, has another number of nodes, or one that a node would reject.
@@ -105,11 +105,11 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
     from ...state.datadir.directory import IDENTITY_FILE, DataDirectory
     from ...state.datadir.mix_ups import refusal_for_dev
     from ...state.datadir.ownership import check_user
-    from ...state.storage.directory_lock import FolderError
+    from ...state.storage.directory_lock import DataDirectoryError
 
     if given is None:
-        with tempfile.TemporaryDirectory(prefix="ringhold-dev-") as folder:
-            yield Path(folder)
+        with tempfile.TemporaryDirectory(prefix="ringhold-dev-") as directory:
+            yield Path(directory)
         return
     if refusal := refusal_for_dev(given):
         raise CommandFailed(refusal)
@@ -124,9 +124,9 @@ def data_folder(given: Path | None, nodes: int) -> Iterator[Path]:
     try:  # here, so that the reason is not hidden among the logs of the nodes
         for identity_file in sorted(given.glob(f"node-[1-9]/{IDENTITY_FILE}")):
             check_user(identity_file.parent)
-            with closing(DataDirectory(identity_file.parent)) as node_folder:
-                node_folder.identity()  # raises if a node would reject the directory
-    except FolderError as error:
+            with closing(DataDirectory(identity_file.parent)) as node_directory:
+                node_directory.identity()  # raises if a node would reject the directory
+    except DataDirectoryError as error:
         raise CommandFailed(str(error)) from error
     yield given
 

@@ -48,7 +48,7 @@ def upgrade(
     if revert and delete_old:
         raise UsageError("give only one of --revert and --delete-old")
     from ...state.storage.checksums import Damaged
-    from ...state.storage.directory_lock import FolderError
+    from ...state.storage.directory_lock import DataDirectoryError
     from ...state.storage.engine import EngineFailed
     from ...state.storage.opening import EngineUnavailable
     from ...upgrade.directories import UpgradeRefused, locked_directories
@@ -56,9 +56,9 @@ def upgrade(
 
     run = revert_directories if revert else delete_old_files if delete_old else upgrade_directories
     try:
-        with locked_directories(directories) as folders:
-            run(folders, UpgradeDialog(output, dry_run, yes))
-    except (UpgradeRefused, FolderError, EngineFailed, EngineUnavailable, Damaged) as error:
+        with locked_directories(directories) as locked:
+            run(locked, UpgradeDialog(output, dry_run, yes))
+    except (UpgradeRefused, DataDirectoryError, EngineFailed, EngineUnavailable, Damaged) as error:
         raise CommandFailed(str(error)) from error
     except OSError as error:
         raise CommandFailed(f"can't use {error.filename or 'a data directory'}: {error.strerror}") from error

@@ -43,7 +43,7 @@ from ...state.datadir.disk_space import reserve_in_bytes
 from ...state.datadir.mix_ups import refusal_for_serve
 from ...state.datadir.ownership import command_as, identity_status, is_foreign
 from ...state.datadir.process_directories import member_directories
-from ...state.storage.directory_lock import FolderError, folder_error
+from ...state.storage.directory_lock import DataDirectoryError, directory_error
 from ...state.storage.opening import EngineUnavailable, rocksdb_install_advice
 from ...state.storage.permissions import denial_text, inaccessible_file, is_accessible, user_text
 from ...state.storage.synced_position import POSITION_FILE
@@ -112,7 +112,7 @@ def check_running_node(config: NodeConfig, user: NodeUser | None) -> Iterator[Fi
 def readable_identity(config: NodeConfig) -> Identity | None:
     try:
         return read_identity(config.data_dir)
-    except FolderError:  # `check_directory` reports it
+    except DataDirectoryError:  # `check_directory` reports it
         return None
 
 
@@ -123,9 +123,9 @@ def check_user_reads(file: Path, user: NodeUser, check: str) -> Iterator[Finding
         yield Finding("failure", check, f"the node can't read {file}: {denial}", "Change that owner or mode.")
 
 
-def is_in_use(folder: Path) -> bool:
+def is_in_use(directory: Path) -> bool:
     try:
-        return is_locked(folder / LOCK_FILE)
+        return is_locked(directory / LOCK_FILE)
     except OSError:  # `check_directory` reports a directory that can't be used
         return False
 
@@ -151,7 +151,7 @@ def check_processes(config: NodeConfig) -> Iterator[Finding]:
         count = count_processes(config)
     except DivisionRefused as error:
         yield Finding("failure", "processes", str(error), "Correct that, or set another --processes.")
-    except FolderError as error:
+    except DataDirectoryError as error:
         if config.processes != 1:  # otherwise `check_directory` says the same
             yield Finding("failure", "processes", str(error), "Correct that, or set --data-dir to another directory.")
     if count > (fitting := fitting_processes(config)):
@@ -218,20 +218,20 @@ def check_secret(config: NodeConfig, user: NodeUser | None) -> Iterator[Finding]
 
 def check_directory(config: NodeConfig, user: NodeUser | None) -> Iterator[Finding]:
     """Check the data directory and its disk. A missing one is not created: its nearest parent is checked instead."""
-    folder = config.data_dir.absolute()
-    existing = next(each for each in (folder, *folder.parents) if os.path.exists(each))
+    directory = config.data_dir.absolute()
+    existing = next(each for each in (directory, *directory.parents) if os.path.exists(each))
     # Before the first start, systemd has yet to give the directory to the node's user.
-    is_prepared = user is not None and (user.evidence == config.data_dir or os.path.exists(folder / IDENTITY_FILE))
+    is_prepared = user is not None and (user.evidence == config.data_dir or os.path.exists(directory / IDENTITY_FILE))
     try:
         with acting_as(user if is_prepared else None):
-            identity = read_identity(folder)
-            check_readable(folder)
+            identity = read_identity(directory)
+            check_readable(directory)
             sync_s, space = measure_sync_s(existing), shutil.disk_usage(existing)
-    except (FolderError, OSError) as error:
-        problem = folder_error(folder, error) if isinstance(error, OSError) else error
+    except (DataDirectoryError, OSError) as error:
+        problem = directory_error(directory, error) if isinstance(error, OSError) else error
         yield Finding("failure", "disk", str(problem), "Correct that, or set --data-dir to another directory.")
         return
-    if refusal := refusal_for_serve(folder, seeds=config.seeds, bootstrap_expect=config.bootstrap_expect):
+    if refusal := refusal_for_serve(directory, seeds=config.seeds, bootstrap_expect=config.bootstrap_expect):
         yield Finding("failure", "disk", refusal, "`serve` refuses this directory, so set another --data-dir for it.")
     try:
         check_new_engine(config.engine, identity)
@@ -239,12 +239,14 @@ def check_directory(config: NodeConfig, user: NodeUser | None) -> Iterator[Findi
         yield Finding("failure", "disk", str(error), "Change the setting `engine`.")
     # The directory of a node that has left its cluster gets a new node, with any settings.
     if identity and not identity.left and (identity.cluster, identity.engine) != (config.cluster, config.engine):
-        message = f"{folder} needs --cluster {identity.cluster} --engine {identity.engine}, but these settings differ"
+        message = (
+            f"{directory} needs --cluster {identity.cluster} --engine {identity.engine}, but these settings differ"
+        )
         yield Finding("failure", "disk", message, "Pass the same options as to `serve`, or set another --data-dir.")
     if identity and not identity.left and config.name and config.name != identity.name:
         # Only a note, because the rename may be meant.
         yield Finding("ok", "name", rename_text(identity.name, config.name), clone_advice(identity.name))
-    free = f"{size_text(space.free)} are free for {folder}"
+    free = f"{size_text(space.free)} are free for {directory}"
     if space.free < 2 * (reserve_bytes := reserve_in_bytes(config.disk_reserve_bytes, space.total)):
         advice = f"Free some space: below {size_text(reserve_bytes)} the node rejects writes."
         yield Finding("failure" if space.free < reserve_bytes else "warning", "disk", free, advice)
@@ -253,19 +255,19 @@ def check_directory(config: NodeConfig, user: NodeUser | None) -> Iterator[Findi
     yield judge_sync(sync_s)
 
 
-def check_readable(folder: Path) -> None:
+def check_readable(data_dir: Path) -> None:
     """Raises PermissionError for a file that a node opens at its start, and that this user can't read."""
-    for directory in member_directories(folder):
+    for directory in member_directories(data_dir):
         own_files = (directory / name for name in (LOCK_FILE, POSITION_FILE, SECRET_FILE, "engine"))
         denied = next((path for path in own_files if os.path.exists(path) and not is_accessible(path, os.R_OK)), None)
         if denied := denied or inaccessible_file(directory / "engine", os.R_OK):
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), denied)
 
 
-def measure_sync_s(folder: Path) -> float:
+def measure_sync_s(directory: Path) -> float:
     """The median time to make a small append durable, in a file without a name. Raises OSError."""
     durations_s: list[float] = []
-    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+    with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
         while len(durations_s) < SYNCS and sum(durations_s) < SYNCING_S_MAX:
             file.write(os.urandom(4_096))
             began_at = time.monotonic()

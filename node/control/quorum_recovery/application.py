@@ -42,7 +42,7 @@ PLAN_FILE = "recovery-plan.json"
 
 def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
     """Whether the plan must still be written to the engine. Raises UnusableDirectory if it does not fit the node."""
-    path, identity = node.folder.path, node.identity
+    path, identity = node.directory.path, node.identity
     if identity.node_id not in plan.fingerprints:
         raise UnusableDirectory(f"the plan does not include {identity.name}, the node of {path}")
     if identity.cluster_id not in ("", plan.previous_cluster_id, plan.cluster_id):
@@ -70,7 +70,7 @@ async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     can be repeated.
     """
     is_pending = is_plan_pending(node, plan)
-    node.folder.pin_level(FEATURE_LEVEL_MIN)  # earlier releases would misread the modes. The start pins the rest
+    node.directory.pin_level(FEATURE_LEVEL_MIN)  # earlier releases would misread the modes. The start pins the rest
     if is_pending:
         for group in plan.groups:
             if group.task_for(node.identity.node_id) in (ReplicaTask.CREATE_EMPTY, ReplicaTask.DESTROY):
@@ -91,8 +91,8 @@ async def apply_plan(node: StoppedNode, plan: RecoveryPlan) -> None:
     if node.identity.cluster_id != plan.cluster_id:  # otherwise this was done, and the synced position may be newer
         position = load_position(node.engine)
         assert position is not None, "the batch contains it"
-        accept_engine(node.folder, position)
-    node.folder.change_cluster(plan.previous_cluster_id, plan.cluster_id)
+        accept_engine(node.directory, position)
+    node.directory.change_cluster(plan.previous_cluster_id, plan.cluster_id)
 
 
 def _stage_rebuilt_engine(engine: Engine, cluster_id: str, batch: WriteBatch) -> None:
@@ -226,4 +226,4 @@ def _read_plan(node: StoppedNode) -> RecoveryPlan | None:
 
 
 def _plan_path(node: StoppedNode) -> Path:
-    return node.folder.path / PLAN_FILE
+    return node.directory.path / PLAN_FILE

@@ -19,7 +19,7 @@ from ...state.statemachine.parts import Parts
 from ...state.statemachine.topology import load_topology
 from ...state.storage import keyspace
 from ...state.storage.checksums import Damaged, decode_message
-from ...state.storage.directory_lock import FolderError, FolderInUse
+from ...state.storage.directory_lock import DataDirectoryError, DataDirectoryInUse
 from ...state.storage.engine import Engine, EngineDamaged, EngineFailed
 from ...state.storage.keyspace import Kind
 from ...state.storage.opening import EngineUnavailable, open_engine
@@ -45,7 +45,7 @@ class UnusableDirectory(Exception):
 class StoppedNode:
     """A node that is not running: its locked data directory, and its open engine."""
 
-    folder: DataDirectory
+    directory: DataDirectory
     identity: Identity
     engine: Engine
     topology: Topology
@@ -65,50 +65,52 @@ def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
     if not (path / IDENTITY_FILE).is_file():
         raise UnusableDirectory(f"{path} is not the data directory of a node: it has no {IDENTITY_FILE}")
     try:
-        folder = DataDirectory(path)
-    except FolderInUse as error:
+        directory = DataDirectory(path)
+    except DataDirectoryInUse as error:
         raise UnusableDirectory(f"{error}: stop all nodes of the cluster first") from error
-    except FolderError as error:
+    except DataDirectoryError as error:
         raise UnusableDirectory(str(error)) from error
     try:
-        with _open_engine(folder) as node:
+        with _open_engine(directory) as node:
             yield node
-    except (EngineFailed, EngineUnavailable, FolderError) as error:
+    except (EngineFailed, EngineUnavailable, DataDirectoryError) as error:
         raise UnusableDirectory(f"{path}: {error}") from error
     finally:
-        folder.close()
+        directory.close()
 
 
 @contextmanager
-def _open_engine(folder: DataDirectory) -> Iterator[StoppedNode]:
-    identity = folder.identity()
+def _open_engine(directory: DataDirectory) -> Iterator[StoppedNode]:
+    identity = directory.identity()
     assert identity is not None, "the caller has checked that the file exists"
     if identity.left:
         raise UnusableDirectory(
-            f"the node of {folder.path} was removed from its cluster, so its data is outdated: leave it out"
+            f"the node of {directory.path} was removed from its cluster, so its data is outdated: leave it out"
         )
-    if not folder.engine_path.is_dir() or not any(folder.engine_path.iterdir()):
-        raise _empty_engine_error(folder.path, identity)
+    if not directory.engine_path.is_dir() or not any(directory.engine_path.iterdir()):
+        raise _empty_engine_error(directory.path, identity)
     try:
-        engine = open_engine(identity.engine, folder.engine_path)
+        engine = open_engine(identity.engine, directory.engine_path)
     except EngineDamaged as damage:
-        advice = advice_without_data(folder.path, identity)
-        raise UnusableDirectory(f"the engine of {folder.path} can't be read: {damage}. {advice}") from damage
+        advice = advice_without_data(directory.path, identity)
+        raise UnusableDirectory(f"the engine of {directory.path} can't be read: {damage}. {advice}") from damage
     try:
-        topology, first_topology = _read_topologies(engine, folder.path)
+        topology, first_topology = _read_topologies(engine, directory.path)
         if topology is None:
-            raise _empty_engine_error(folder.path, identity)
-        yield StoppedNode(folder, identity, engine, topology, first_topology, find_data_loss(folder, identity, engine))
+            raise _empty_engine_error(directory.path, identity)
+        yield StoppedNode(
+            directory, identity, engine, topology, first_topology, find_data_loss(directory, identity, engine)
+        )
     finally:
         engine.close()
 
 
-def find_data_loss(folder: DataDirectory, identity: Identity, engine: Engine) -> str:
+def find_data_loss(directory: DataDirectory, identity: Identity, engine: Engine) -> str:
     """The reason why the node would consider its engine lost if it were started; empty if there is none."""
-    note = read_damage_note(folder)
+    note = read_damage_note(directory)
     if note:
         return note
-    loss = find_engine_loss(engine, read_synced_position(folder), identity.cluster_id)
+    loss = find_engine_loss(engine, read_synced_position(directory), identity.cluster_id)
     return loss.reason if loss is not None else ""
 
 
@@ -145,7 +147,7 @@ def inspect_node(node: StoppedNode) -> NodeReport:
     """
     if node.identity.cluster_id not in ("", node.topology.cluster_id):
         raise UnusableDirectory(
-            f"the identity and the engine in {node.folder.path} belong to different clusters. If a recovery was "
+            f"the identity and the engine in {node.directory.path} belong to different clusters. If a recovery was "
             "interrupted here, apply its plan again. Otherwise leave the node out"
         )
     return NodeReport(

@@ -18,15 +18,15 @@ async def trust_directory(node: StoppedNode, claimed_generation: int, random_bit
     """Give the node a generation and an engine id above all of `claimed_generation`. Its replicas stay as they are.
 
     After a crash between the two last steps the engine counts as lost, and is rebuilt. Raises UnusableDirectory if the
-    directory itself shows a loss, FolderError, EngineFailed and OSError.
+    directory itself shows a loss, DataDirectoryError, EngineFailed and OSError.
     """
     if node.data_loss:
         raise UnusableDirectory(
-            f"nothing was changed: the engine of {node.folder.path} has lost data: {node.data_loss}"
+            f"nothing was changed: the engine of {node.directory.path} has lost data: {node.data_loss}"
         )
-    generation = node.folder.start_generation(claimed_generation).generation
+    generation = node.directory.start_generation(claimed_generation).generation
     batch = WriteBatch()
     position = stage_accepted_position(node.engine, new_engine_id(generation, random_bits), batch)
     node.engine.write(batch)
     await node.engine.sync()
-    accept_engine(node.folder, position)
+    accept_engine(node.directory, position)

@@ -34,9 +34,9 @@ class StaticFile:
     etag: str
 
 
-def static_files(folder: Traversable | None = None, path: str = "static/") -> Iterator[tuple[str, StaticFile]]:
+def static_files(directory: Traversable | None = None, path: str = "static/") -> Iterator[tuple[str, StaticFile]]:
     """All files with their paths. No path of a request ever reaches the file system."""
-    for each in (folder or files(PACKAGE) / "static").iterdir():
+    for each in (directory or files(PACKAGE) / "static").iterdir():
         if each.is_dir():
             yield from static_files(each, f"{path}{each.name}/")
         elif content_type := CONTENT_TYPES.get(each.name.rpartition(".")[2]):

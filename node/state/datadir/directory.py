@@ -19,7 +19,7 @@ from ringhold.core.text.addresses import is_wildcard
 from ringhold.gossip.core.member import GENERATION_MAX
 from ringhold.ring.topology import FEATURE_LEVEL
 
-from ..storage.directory_lock import DirectoryLock, FolderError, folder_error
+from ..storage.directory_lock import DataDirectoryError, DirectoryLock, directory_error
 
 FORMAT_MIN = 2
 FORMAT = FEATURE_LEVEL + 1
@@ -86,23 +86,26 @@ def random_node_id() -> str:
     return secrets.token_hex(16)
 
 
-def read_identity(folder: Path) -> Identity | None:
-    """Read the identity without creating or locking the directory. None if there is none. Raises FolderError."""
-    path = folder / IDENTITY_FILE
+def read_identity(directory: Path) -> Identity | None:
+    """Read the identity without creating or locking the directory. None if there is none. Raises DataDirectoryError."""
+    path = directory / IDENTITY_FILE
     try:
         return parse_identity(path.read_bytes())
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise folder_error(folder, error) from error
+        raise directory_error(directory, error) from error
     except OtherFormat as error:
-        raise other_format_error(folder, *error.args) from error
+        raise other_format_error(directory, *error.args) from error
     except (ValueError, RecursionError) as error:
-        raise FolderError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
+        raise DataDirectoryError(f"the identity file {path} is damaged: {error}; restore it from a backup") from error
 
 
 class DataDirectory:
-    """A node's directory, created if necessary, and locked until `close`. Raises FolderError if it can't be used."""
+    """A node's directory, created if necessary, and locked until `close`.
+
+    Raises DataDirectoryError if it can't be used.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -114,7 +117,7 @@ class DataDirectory:
         return self.path / "engine"
 
     def publish_http_address(self, scheme: str, host: str, port: int) -> None:
-        """Write where the node listens into the lock file, for manifests/health-check.sh. Raises FolderError."""
+        """Write where the node listens into the lock file, for manifests/health-check.sh. Raises DataDirectoryError."""
         if is_wildcard(host):
             host = "127.0.0.1"  # `::` also accepts IPv4, and many containers have no IPv6 address to connect to
         self._lock.add_line(f"{scheme} {host} {port}")
@@ -130,7 +133,7 @@ class DataDirectory:
                 self.engine_path.chmod(stat.S_IMODE(status.st_mode) & ~stat.S_IRWXO)
 
     def identity(self) -> Identity | None:
-        """The identity in the directory; None if the directory is new. Raises FolderError if it is damaged."""
+        """The identity in the directory; None if the directory is new. Raises DataDirectoryError if it is damaged."""
         return read_identity(self.path)
 
     def open_identity(
@@ -138,7 +141,8 @@ class DataDirectory:
     ) -> Identity:
         """The identity in the directory. A new directory gets one with generation 0. A changed name is stored.
 
-        Raises FolderError if the directory belongs to another cluster or engine, or has an engine but no identity.
+        Raises DataDirectoryError if the directory belongs to another cluster or engine, or has an engine but no
+        identity.
         """
         stored = self.identity()
         if stored is None:
@@ -151,22 +155,24 @@ class DataDirectory:
     def start_generation(self, above: int = 0) -> Identity:
         """Increase the generation for this start. The identity must exist. Durable on return.
 
-        The new generation is also greater than `above`, which other nodes know of this node. Raises FolderError, and
-        changes nothing, if they would refuse the new generation.
+        The new generation is also greater than `above`, which other nodes know of this node. Raises DataDirectoryError,
+        and changes nothing, if they would refuse the new generation.
         """
         stored = self.identity()
         assert stored is not None, "call open_identity first"
         assert not stored.left, "a removed node must not start"
         generation = max(stored.generation, above) + 1
         if generation > GENERATION_MAX:
-            raise FolderError(f"the generation of this node can't be {generation}: the highest one is {GENERATION_MAX}")
+            raise DataDirectoryError(
+                f"the generation of this node can't be {generation}: the highest one is {GENERATION_MAX}"
+            )
         return self._store(replace(stored, generation=generation))
 
     def save_cluster(self, cluster_id: str, *, formed: bool) -> Identity:
         """Store the id of the cluster that this node has joined, and later that it is formed. Durable on return.
 
         Also called at each start with what the engine contains, in case a crash came before this call. Raises
-        FolderError if the node belongs to another cluster.
+        DataDirectoryError if the node belongs to another cluster.
         """
         with self._changing:
             stored = self.identity()
@@ -178,7 +184,7 @@ class DataDirectory:
 
     def pin_level(self, feature_level: int) -> Identity:
         """Raise the format, so that releases without this feature level refuse the directory. Durable on return."""
-        assert feature_level <= FEATURE_LEVEL, "this release could not open the folder again"
+        assert feature_level <= FEATURE_LEVEL, "this release could not open the directory again"
         with self._changing:
             stored = self.identity()
             assert stored is not None, "call open_identity first"
@@ -186,12 +192,17 @@ class DataDirectory:
             return stored if stored.format >= wanted else self._store(replace(stored, format=wanted))
 
     def change_cluster(self, previous_id: str, cluster_id: str) -> Identity:
-        """Durably replace the cluster id after a recovery. Idempotent. Raises FolderError for a third cluster."""
+        """Durably replace the cluster id after a recovery. Idempotent.
+
+        Raises DataDirectoryError for a third cluster.
+        """
         stored = self.identity()
         if stored is not None and stored.cluster_id == cluster_id:
             return stored
         if stored is None or stored.cluster_id not in ("", previous_id):
-            raise FolderError(f"the data directory {self.path} does not belong to the cluster with id {previous_id}")
+            raise DataDirectoryError(
+                f"the data directory {self.path} does not belong to the cluster with id {previous_id}"
+            )
         return self._store(replace(stored, cluster_id=cluster_id, formed=True))
 
     def mark_left(self) -> Identity:
@@ -206,8 +217,8 @@ class DataDirectory:
     ) -> Identity:
         """Durably store the identity of a new node in place of the removed one, whose engine must be gone."""
         stored = self.identity()
-        assert stored is not None, "the folder is new"
-        assert stored.left, "the node of this folder was not removed"
+        assert stored is not None, "the directory is new"
+        assert stored.left, "the node of this directory was not removed"
         self._check_new()
         return self._store(Identity(new_node_id(), name, cluster, engine, generation=0, former=stored.node_id))
 
@@ -218,7 +229,7 @@ class DataDirectory:
         may be an image from before the node joined. Durable on return.
         """
         stored = self.identity()
-        assert stored is not None, "the folder is new"
+        assert stored is not None, "the directory is new"
         assert not stored.formed, "the node returns to its cluster"
         return self._store(replace(stored, node_id=new_node_id(), cluster_id=""))
 
@@ -228,20 +239,20 @@ class DataDirectory:
     def _check_new(self) -> None:
         """Refuse an engine without an identity, because it has votes and data of an unknown node id."""
         if self.engine_path.is_dir() and any(self.engine_path.iterdir()):
-            raise FolderError(
+            raise DataDirectoryError(
                 f"the data directory {self.path} has an engine, but its {IDENTITY_FILE} is missing: restore it, or "
                 "move the whole directory aside and start a new node, under another name"
             )
 
     def _check_same(self, what: str, stored: str, wanted: str) -> None:
         if stored != wanted:
-            raise FolderError(f"the data directory {self.path} belongs to {what} {stored!r}, not to {wanted!r}")
+            raise DataDirectoryError(f"the data directory {self.path} belongs to {what} {stored!r}, not to {wanted!r}")
 
     def _store(self, identity: Identity) -> Identity:
         try:
             write_durably(self.path / IDENTITY_FILE, format_identity(identity))
         except OSError as error:
-            raise folder_error(self.path, error) from error
+            raise directory_error(self.path, error) from error
         return identity
 
 
@@ -278,25 +289,27 @@ def _checksum(content: dict[str, Any]) -> str:
     return xxh3_64_hexdigest(json.dumps(content, sort_keys=True).encode())
 
 
-def other_format_error(folder: Path, version: int) -> FolderError:
+def other_format_error(directory: Path, version: int) -> DataDirectoryError:
     """The error for a directory whose storage format no node of this version can use."""
     if version == 1:
-        return FolderError(
-            f"the data directory {folder} has storage format 1: stop all nodes of the cluster, and convert "
+        return DataDirectoryError(
+            f"the data directory {directory} has storage format 1: stop all nodes of the cluster, and convert "
             "their directories with `ringhold upgrade DIR...` (docs/operate/upgrade-older.md)"
         )
     if version == UPGRADING_FORMAT:
-        return FolderError(f"`ringhold upgrade` was interrupted in the data directory {folder}: run that command again")
-    return FolderError(
-        f"the data directory {folder} has storage format {version}, and this release knows formats up to {FORMAT}: "
+        return DataDirectoryError(
+            f"`ringhold upgrade` was interrupted in the data directory {directory}: run that command again"
+        )
+    return DataDirectoryError(
+        f"the data directory {directory} has storage format {version}, and this release knows formats up to {FORMAT}: "
         "after `ringhold cluster upgrade` a node can't roll back. Start it with the newer release"
     )
 
 
-def cluster_id_mismatch(folder: Path, adopted_id: str, engine_id: str) -> FolderError:
+def cluster_id_mismatch(directory: Path, adopted_id: str, engine_id: str) -> DataDirectoryError:
     """The error for an engine of another cluster than its directory."""
-    return FolderError(
-        f"the data directory {folder} belongs to the cluster with id {adopted_id}, but its engine to that with id "
+    return DataDirectoryError(
+        f"the data directory {directory} belongs to the cluster with id {adopted_id}, but its engine to that with id "
         f"{engine_id}: if a recovery was interrupted here, apply the recovery plan again (ringhold recover). "
         "Otherwise restore the engine that belongs to the directory"
     )

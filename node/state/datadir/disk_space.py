@@ -20,7 +20,7 @@ from ringhold.core.host.system import allocate
 from ...base.runtime.clock import Clock
 from ..raft.support import DiskRoom
 from ..statemachine.cost import DISK_FACTOR
-from ..storage.directory_lock import folder_error
+from ..storage.directory_lock import directory_error
 from ..storage.engine import CompactionSpace
 from ..storage.space import FILL_FACTOR
 
@@ -90,23 +90,26 @@ class DirectoryDevice:
     device. Otherwise the node could not write at all: it would stop, and could not start to let clients delete records.
     """
 
-    def __init__(self, folder: Path, reserve_bytes: int | None) -> None:
-        self._folder = folder
+    def __init__(self, directory: Path, reserve_bytes: int | None) -> None:
+        self._directory = directory
         self._reserve_bytes = reserve_bytes
-        self._ballast = folder / BALLAST_FILE
+        self._ballast = directory / BALLAST_FILE
 
     async def disk_space(self) -> DiskSpace:
         """The space on the device, with the ballast counted as free."""
         return await asyncio.to_thread(self._adjust_ballast)
 
     def release_ballast(self) -> None:
-        """Delete the ballast if the device is almost full. Call it before any other write. Raises FolderError."""
+        """Delete the ballast if the device is almost full. Call it before any other write.
+
+        Raises DataDirectoryError.
+        """
         held = self._ballast_bytes
         try:
-            if held and read_disk_space(self._folder).free_bytes < held // 2:
+            if held and read_disk_space(self._directory).free_bytes < held // 2:
                 self._ballast.unlink()
         except OSError as error:
-            raise folder_error(self._folder, error) from error
+            raise directory_error(self._directory, error) from error
 
     @property
     def _ballast_bytes(self) -> int:
@@ -114,7 +117,7 @@ class DirectoryDevice:
 
     def _adjust_ballast(self) -> DiskSpace:
         self.release_ballast()
-        space = read_disk_space(self._folder)
+        space = read_disk_space(self._directory)
         reserve = reserve_in_bytes(self._reserve_bytes, space.total_bytes)
         wanted = min(BALLAST_BYTES_MAX, reserve // 2)
         free_bytes_min = 2 * reserve
@@ -123,7 +126,7 @@ class DirectoryDevice:
             free_bytes_min = 4 * wanted  # a device that is almost full needs it most
         if self._ballast_bytes < wanted and space.free_bytes >= free_bytes_min:
             self._create_ballast(wanted)
-            space = read_disk_space(self._folder)
+            space = read_disk_space(self._directory)
         return space._replace(free_bytes=space.free_bytes + self._ballast_bytes)
 
     def _is_small(self) -> bool:
@@ -142,7 +145,7 @@ class LocalDirectoryDevice(DirectoryDevice):
 
     def _is_small(self) -> bool:
         size = 0
-        for path in self._folder.glob("engine/**/*"):
+        for path in self._directory.glob("engine/**/*"):
             with suppress(FileNotFoundError):  # the engine has just deleted it
                 size += path.stat().st_size
         return size < BALLAST_BYTES_MAX
@@ -429,8 +432,8 @@ class DiskSpaceMonitor:
             self._publish(CompactionsPaused(self._reported_missing_bytes + BALLAST_BYTES_MAX))
 
 
-def read_disk_space(folder: Path) -> DiskSpace:
-    device = os.statvfs(folder)
+def read_disk_space(directory: Path) -> DiskSpace:
+    device = os.statvfs(directory)
     return DiskSpace(device.f_bavail * device.f_frsize, device.f_blocks * device.f_frsize)
 
 

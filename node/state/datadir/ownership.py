@@ -14,19 +14,19 @@ from collections.abc import Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from ..storage.directory_lock import FolderError
+from ..storage.directory_lock import DataDirectoryError
 from ..storage.permissions import account_name, user_text
 from .directory import IDENTITY_FILE
 
 GROUP_ACCESS = stat.S_IRGRP | stat.S_IWGRP
 
 
-def identity_status(folder: Path) -> os.stat_result | None:
+def identity_status(directory: Path) -> os.stat_result | None:
     """The status of the identity file, or of the directory if this user may not enter it. None if there is no file."""
     try:
-        return (folder / IDENTITY_FILE).stat()
+        return (directory / IDENTITY_FILE).stat()
     except PermissionError:
-        return folder.stat() if os.path.exists(folder) else None
+        return directory.stat() if os.path.exists(directory) else None
     except OSError:  # whoever opens the directory reports that
         return None
 
@@ -45,12 +45,12 @@ def is_foreign(owner: os.stat_result) -> bool:
     return owner.st_uid not in (os.geteuid(), 0) and not is_shared_with_this_user(owner)
 
 
-def check_user(folder: Path) -> None:
-    """Raises FolderError if the directory is that of another user's node."""
-    owner = identity_status(folder)
+def check_user(directory: Path) -> None:
+    """Raises DataDirectoryError if the directory is that of another user's node."""
+    owner = identity_status(directory)
     if owner is not None and is_foreign(owner):
-        raise FolderError(
-            f"{folder} belongs to another user, {user_text(owner.st_uid)}, whose node could not read the files that "
+        raise DataDirectoryError(
+            f"{directory} belongs to another user, {user_text(owner.st_uid)}, whose node could not read the files that "
             "this command writes. Nothing was changed. Run it as the user of the node, who must be able to read any "
             f"files that it names: {command_as(owner)}"
         )
@@ -69,67 +69,69 @@ def command_as(owner: os.stat_result) -> str:
 
 
 @contextmanager
-def preserving_access(folders: Sequence[Path]) -> Iterator[None]:
-    """Run an offline command on these directories. Raises FolderError if that would lock out the user of a node.
+def preserving_access(directories: Sequence[Path]) -> Iterator[None]:
+    """Run an offline command on these directories. Raises DataDirectoryError if that would lock out the user of a node.
 
     If that user shares the files through their group, the new files are shared in the same way.
     """
-    for folder in folders:
-        check_user(folder)
-    owners = {folder: identity_status(folder) for folder in folders}
+    for directory in directories:
+        check_user(directory)
+    owners = {directory: identity_status(directory) for directory in directories}
     try:
         yield
     finally:
-        for folder, owner in owners.items():
+        for directory, owner in owners.items():
             if owner is not None and owner.st_uid != os.geteuid() and is_shared_with_this_user(owner):
-                share_own_files(folder, owner.st_gid)
+                share_own_files(directory, owner.st_gid)
 
 
 @contextmanager
-def reading_directories(folders: Sequence[Path]) -> Iterator[None]:
+def reading_directories(directories: Sequence[Path]) -> Iterator[None]:
     """Like `preserving_access`, for a command that changes no data. Root may run that on the node of any user.
 
     Merely opening RocksDB replaces some of its files, so root gives those back to the node's user.
     """
     if os.geteuid() != 0:
-        with preserving_access(folders):
+        with preserving_access(directories):
             yield
         return
-    owners = {folder: owner for folder in folders if (owner := identity_status(folder)) and is_foreign(owner)}
-    earlier = {path for folder in owners for path in own_files(folder)}
+    owners = {
+        directory: owner for directory in directories if (owner := identity_status(directory)) and is_foreign(owner)
+    }
+    earlier = {path for directory in owners for path in own_files(directory)}
     try:
         yield
     finally:
-        for folder, owner in owners.items():
-            give_files(folder, own_files(folder).keys() - earlier, owner)
+        for directory, owner in owners.items():
+            give_files(directory, own_files(directory).keys() - earlier, owner)
 
 
-def give_files(folder: Path, paths: Container[Path], owner: os.stat_result) -> None:
-    """Change the owner of the `paths` under `folder`.
+def give_files(directory: Path, paths: Container[Path], owner: os.stat_result) -> None:
+    """Change the owner of the `paths` under `directory`.
 
     That user can replace a subdirectory with a link at any time, so root must not reach a file by its path.
     """
-    top = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    top = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        for directory, subdirectories, files, descriptor in os.fwalk(dir_fd=top):
+        for parent, subdirectories, files, descriptor in os.fwalk(dir_fd=top):
             for name in (*subdirectories, *files):
-                if folder / directory / name in paths:
+                if directory / parent / name in paths:
                     os.chown(name, owner.st_uid, owner.st_gid, dir_fd=descriptor, follow_symlinks=False)
     finally:
         os.close(top)
 
 
-def share_own_files(folder: Path, group: int) -> None:
+def share_own_files(directory: Path, group: int) -> None:
     """Give the group the same access as this user has to the files of this user in the directory. Raises OSError."""
-    for path, mode in own_files(folder).items():
+    for path, mode in own_files(directory).items():
         os.chown(path, -1, group, follow_symlinks=False)
         path.chmod(mode | (mode & stat.S_IRWXU) >> 3)
 
 
-def own_files(folder: Path) -> dict[Path, int]:
-    """The mode of each file and directory of this user under `folder`, except for symbolic links."""
+def own_files(directory: Path) -> dict[Path, int]:
+    """The mode of each file and directory of this user under `directory`, except for symbolic links."""
     modes = {}
-    for path in folder.rglob("*"):
+    for path in directory.rglob("*"):
         with suppress(FileNotFoundError):  # the node may be running, which the command then reports
             status = path.lstat()
             if status.st_uid == os.geteuid() and not stat.S_ISLNK(status.st_mode):

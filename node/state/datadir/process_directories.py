@@ -7,10 +7,10 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..storage.directory_lock import folder_error
+from ..storage.directory_lock import directory_error
 from .directory import Identity, read_identity
 
-FOLDER_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
+DIRECTORY_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
 
 
 def process_directory(data_dir: Path, number: int) -> Path:
@@ -23,21 +23,24 @@ def process_directory(data_dir: Path, number: int) -> Path:
 
 
 def further_members(data_dir: Path) -> dict[int, Identity]:
-    """The nodes of the processes after the first that may hold replicas, by ascending number. Raises FolderError."""
+    """The nodes of the processes after the first that may hold replicas, by ascending number.
+
+    Raises DataDirectoryError.
+    """
     try:
-        names = [FOLDER_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
+        names = [DIRECTORY_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
     except (FileNotFoundError, NotADirectoryError):  # whoever opens the directory reports that
         return {}
     except OSError as error:
-        raise folder_error(data_dir, error) from error
+        raise directory_error(data_dir, error) from error
     numbers = sorted(int(name[1]) for name in names if name)
-    folders = {number: process_directory(data_dir, number) for number in numbers}
-    identities = {number: read_identity(folder) for number, folder in folders.items() if folder.is_dir()}
+    directories = {number: process_directory(data_dir, number) for number in numbers}
+    identities = {number: read_identity(directory) for number, directory in directories.items() if directory.is_dir()}
     return {number: each for number, each in identities.items() if each and each.cluster_id and not each.left}
 
 
 def member_directories(data_dir: Path) -> Sequence[Path]:
-    """The directories with members, or else `data_dir` alone, for an offline command. Raises FolderError."""
+    """The directories with members, or else `data_dir` alone, for an offline command. Raises DataDirectoryError."""
     further = [process_directory(data_dir, number) for number in further_members(data_dir)]
     if not further:
         return [data_dir]

@@ -27,7 +27,7 @@ from ..own_records.reported_positions import REPORTED_POSITION_PREFIX, ReportedP
 from ..own_records.starts import START_PREFIX, decode_start, load_starts
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY, stored_topology
 from ..storage.checksums import Damaged, verify_checksum
-from ..storage.directory_lock import FolderError, folder_error
+from ..storage.directory_lock import DataDirectoryError, directory_error
 from ..storage.engine import Engine, EngineDamaged, EngineFailed, Row, WriteBatch
 from ..storage.keyspace import GROUP_KINDS
 from ..storage.replica_records import HEALTHY, load_replica_records
@@ -140,7 +140,7 @@ class EngineOpener:
     directory does. The engine then gets an id of the present generation.
     """
 
-    folder: DataDirectory
+    directory: DataDirectory
     identity: Identity
     seeds: Sequence[str]
     open_engine: Callable[[Path], Engine]
@@ -151,15 +151,15 @@ class EngineOpener:
     def open(self) -> SequencedEngine:
         """The complete engine, or an empty one. It is marked as rebuilt if the node returns to its cluster.
 
-        Raises FolderError if no other node has the lost data, and the errors of `open_engine`.
+        Raises DataDirectoryError if no other node has the lost data, and the errors of `open_engine`.
         """
-        synced = read_synced_position(self.folder)
+        synced = read_synced_position(self.directory)
         engine, loss = self._open_and_verify(synced)
         if engine is not None and loss is None and self.identity.generation > 1 and load_position(engine) is None:
-            self.folder.renew_node_id()  # nothing is left of an earlier start, although it may have joined a cluster
+            self.directory.renew_node_id()  # nothing is left of an earlier start, although it may have joined a cluster
         if loss is not None:
             self._replace(engine, loss)
-            engine = self.open_engine(self.folder.engine_path)
+            engine = self.open_engine(self.directory.engine_path)
         elif isinstance(synced, PositionLost):
             self._create_position_file()  # the directory is new
         elif synced.damaged_slots:
@@ -180,18 +180,18 @@ class EngineOpener:
         position = stage_accepted_position(engine, self._new_engine_id(), batch)
         engine.write(batch)
         engine.close()
-        accept_engine(self.folder, position)
-        return self.open_engine(self.folder.engine_path)
+        accept_engine(self.directory, position)
+        return self.open_engine(self.directory.engine_path)
 
     @property
     def _position_path(self) -> Path:
-        return self.folder.path / POSITION_FILE
+        return self.directory.path / POSITION_FILE
 
     def _open_and_verify(self, synced: StoredPosition | PositionLost) -> tuple[Engine | None, EngineLoss | None]:
         """The engine, if it can be opened, and why it can't be used."""
-        damage_note = read_damage_note(self.folder)
+        damage_note = read_damage_note(self.directory)
         try:
-            engine = self.open_engine(self.folder.engine_path)
+            engine = self.open_engine(self.directory.engine_path)
         except EngineDamaged as damage:
             return None, EngineLoss(damage_note or str(damage))
         if damage_note:
@@ -210,15 +210,15 @@ class EngineOpener:
             with suppress(EngineFailed):  # it is lost already
                 engine.close()
         if salvaged.topology is not None and salvaged.topology.cluster_id != self.identity.cluster_id != "":
-            raise cluster_id_mismatch(self.folder.path, self.identity.cluster_id, salvaged.topology.cluster_id)
+            raise cluster_id_mismatch(self.directory.path, self.identity.cluster_id, salvaged.topology.cluster_id)
         if self.identity.formed:
             self._check_other_nodes(loss, salvaged)
         else:
-            self.folder.renew_node_id()  # first: the old node id must not return without its votes
+            self.directory.renew_node_id()  # first: the old node id must not return without its votes
         archive = self._set_engine_aside(salvaged, has_all_replicas=has_all_replicas)
         self._position_path.unlink(missing_ok=True)
-        (self.folder.path / DAMAGE_FILE).unlink(missing_ok=True)
-        sync_directory(self.folder.path)
+        (self.directory.path / DAMAGE_FILE).unlink(missing_ok=True)
+        sync_directory(self.directory.path)
         self._create_position_file()
         if self.identity.formed:
             self._create_rebuilt_engine(loss, salvaged)
@@ -230,7 +230,7 @@ class EngineOpener:
         )
 
     def _check_other_nodes(self, loss: EngineLoss, salvaged: SalvageableRecords) -> None:
-        """Raise FolderError if the data can't be copied from other nodes."""
+        """Raise DataDirectoryError if the data can't be copied from other nodes."""
         groups = count_sole_groups(salvaged.topology, self.identity.node_id)
         if not groups and (self.seeds or salvaged.members):
             return
@@ -239,8 +239,8 @@ class EngineOpener:
             if groups
             else "no other node is known to copy the data from (--seeds names none)"
         )
-        raise FolderError(
-            f"DATA_LOSS: the engine in {self.folder.engine_path} has lost data: {loss.reason}; {obstacle}. If a "
+        raise DataDirectoryError(
+            f"DATA_LOSS: the engine in {self.directory.engine_path} has lost data: {loss.reason}; {obstacle}. If a "
             "majority of every partition's replicas is on other nodes after all, move the engine out of the directory, "
             "and start this node with --seeds. Otherwise restore the latest files of the engine, or continue with the "
             f"remaining data of all nodes: ringhold recover --unsafe. See {LOST_DISKS_PAGE}"
@@ -250,18 +250,18 @@ class EngineOpener:
         """Make room for a new engine. Returns where the lost one is kept, if it is."""
         if salvaged.is_empty:
             return None
-        if salvaged.has_no_groups and kept_engines(self.folder.path):
+        if salvaged.has_no_groups and kept_engines(self.directory.path):
             self._discard_engine()  # it must not displace the earlier one, which may be the only copy of the data
             return None
         return self._archive_engine(keeps_oldest=not has_all_replicas)
 
     def _discard_engine(self) -> None:
         """Delete the engine. It is renamed first, because the next start would archive a half-deleted one."""
-        discarded = self.folder.path / DISCARDED_ENGINE
+        discarded = self.directory.path / DISCARDED_ENGINE
         if discarded.exists():
             shutil.rmtree(discarded)
-        self.folder.engine_path.rename(discarded)
-        sync_directory(self.folder.path)
+        self.directory.engine_path.rename(discarded)
+        sync_directory(self.directory.path)
         shutil.rmtree(discarded)
 
     def _archive_engine(self, *, keeps_oldest: bool) -> Path | None:
@@ -269,29 +269,29 @@ class EngineOpener:
 
         If it is half rebuilt or unreadable, the oldest one must stay: it may have the only copy of the other replicas.
         """
-        if not self.folder.engine_path.exists():
+        if not self.directory.engine_path.exists():
             return None
-        archive = self.folder.path / f"{LOST_PREFIX}{self.identity.generation}"
-        self.folder.engine_path.rename(archive)
-        sync_directory(self.folder.path)
-        earlier = [path for path in kept_engines(self.folder.path) if path != archive]
+        archive = self.directory.path / f"{LOST_PREFIX}{self.identity.generation}"
+        self.directory.engine_path.rename(archive)
+        sync_directory(self.directory.path)
+        earlier = [path for path in kept_engines(self.directory.path) if path != archive]
         for displaced in earlier[1:] if keeps_oldest else earlier:
             shutil.rmtree(displaced)
         return archive
 
     def _create_rebuilt_engine(self, loss: EngineLoss, salvaged: SalvageableRecords) -> None:
         """Create the new engine with the known members, so that the node finds the cluster without seeds."""
-        make_directory(self.folder.engine_path)
+        make_directory(self.directory.engine_path)
         identity = self.identity
         record = RebuiltEngine(identity.cluster_id, identity.generation, loss.reason, loss.batches_lost)
-        engine = SequencedEngine(self.open_engine(self.folder.engine_path), PositionFile(self._position_path))
+        engine = SequencedEngine(self.open_engine(self.directory.engine_path), PositionFile(self._position_path))
         engine.write(WriteBatch({REBUILT_ENGINE_KEY: record.encode(), **dict(salvaged.members)}))
         engine.close()
 
 
-def kept_engines(folder: Path) -> list[Path]:
+def kept_engines(directory: Path) -> list[Path]:
     """The lost engines that starts have renamed in a data directory, the latest one last. Usually at most two."""
-    return sorted(folder.glob(f"{LOST_PREFIX}*"), key=lambda path: (len(path.name), path.name))
+    return sorted(directory.glob(f"{LOST_PREFIX}*"), key=lambda path: (len(path.name), path.name))
 
 
 def count_sole_groups(topology: Topology | None, node_id: str) -> int:
@@ -348,27 +348,27 @@ def _is_empty(engine: Engine, start: bytes, end: bytes) -> bool:
         return False
 
 
-def read_synced_position(folder: DataDirectory) -> StoredPosition | PositionLost:
-    """The content of the position file. Raises FolderError."""
+def read_synced_position(directory: DataDirectory) -> StoredPosition | PositionLost:
+    """The content of the position file. Raises DataDirectoryError."""
     try:
-        return read_position_file(folder.path / POSITION_FILE)
+        return read_position_file(directory.path / POSITION_FILE)
     except PositionLost as lost:
         return lost
     except OSError as error:
-        raise folder_error(folder.path, error) from error
+        raise directory_error(directory.path, error) from error
 
 
-def read_damage_note(folder: DataDirectory) -> str:
-    """The damage that an earlier process found while it ran; empty if there is none. Raises FolderError."""
+def read_damage_note(directory: DataDirectory) -> str:
+    """The damage that an earlier process found while it ran; empty if there is none. Raises DataDirectoryError."""
     try:
-        return (folder.path / DAMAGE_FILE).read_text(errors="replace").strip()
+        return (directory.path / DAMAGE_FILE).read_text(errors="replace").strip()
     except FileNotFoundError:
         return ""
     except OSError as error:
-        raise folder_error(folder.path, error) from error
+        raise directory_error(directory.path, error) from error
 
 
-def write_damage_note(folder: DataDirectory, engine: Engine) -> None:
+def write_damage_note(directory: DataDirectory, engine: Engine) -> None:
     """If the engine has found its files damaged, record it, so that the next start does not use them. Raises OSError.
 
     A damaged engine raises EngineDamaged at every call. A scan is used because no cache answers it.
@@ -376,7 +376,7 @@ def write_damage_note(folder: DataDirectory, engine: Engine) -> None:
     try:
         engine.scan(*ALL_KEYS, limit=1)
     except EngineDamaged as damage:
-        write_durably(folder.path / DAMAGE_FILE, f"{damage}\n".encode())
+        write_durably(directory.path / DAMAGE_FILE, f"{damage}\n".encode())
     except EngineFailed:
         return
 
@@ -422,8 +422,8 @@ def _is_readable(read: Callable[[bytes], object], stored: bytes) -> bool:
     return True
 
 
-def accept_engine(folder: DataDirectory, position: EnginePosition) -> None:
+def accept_engine(directory: DataDirectory, position: EnginePosition) -> None:
     """Let the next start use the engine, once its accepted position is durable. Idempotent. Raises OSError."""
-    write_position_file(folder.path / POSITION_FILE, position)
-    (folder.path / DAMAGE_FILE).unlink(missing_ok=True)
-    sync_directory(folder.path)
+    write_position_file(directory.path / POSITION_FILE, position)
+    (directory.path / DAMAGE_FILE).unlink(missing_ok=True)
+    sync_directory(directory.path)

@@ -10,24 +10,27 @@ from ringhold.core.host.durability import make_directory, open_for_locking
 from .permissions import denial_text
 
 
-class FolderError(Exception):
+class DataDirectoryError(Exception):
     """The data directory can't be used; the message names the directory and the reason."""
 
 
-class FolderInUse(FolderError):
+class DataDirectoryInUse(DataDirectoryError):
     """Another process has locked the directory."""
 
 
 class DirectoryLock:
-    """Creates a missing directory, and locks it until `release`. Raises FolderError; FolderInUse names the holder."""
+    """Creates a missing directory, and locks it until `release`.
 
-    def __init__(self, folder: Path, file_name: str) -> None:
-        self._folder = folder
+    Raises DataDirectoryError; DataDirectoryInUse names the holder.
+    """
+
+    def __init__(self, directory: Path, file_name: str) -> None:
+        self._directory = directory
         try:
-            make_directory(folder)
-            self._file = open_for_locking(folder / file_name, os.O_CREAT)
+            make_directory(directory)
+            self._file = open_for_locking(directory / file_name, os.O_CREAT)
         except OSError as error:
-            raise folder_error(folder, error) from error
+            raise directory_error(directory, error) from error
         self._take()
 
     def _take(self) -> None:
@@ -40,29 +43,29 @@ class DirectoryLock:
             number = os.pread(self._file, 20, 0).partition(b"\n")[0].decode(errors="replace")
             holder = f"process {number}" if number else "another process"
             self.release()
-            raise FolderInUse(f"the data directory {self._folder} is in use by {holder}") from error
+            raise DataDirectoryInUse(f"the data directory {self._directory} is in use by {holder}") from error
         except OSError as error:
             self.release()
-            raise folder_error(self._folder, error) from error
+            raise directory_error(self._directory, error) from error
 
     def add_line(self, line: str) -> None:
-        """Add a line after the process id. The next holder removes it. Raises FolderError."""
+        """Add a line after the process id. The next holder removes it. Raises DataDirectoryError."""
         try:
             os.pwrite(self._file, f"{line}\n".encode(), os.fstat(self._file).st_size)
         except OSError as error:
-            raise folder_error(self._folder, error) from error
+            raise directory_error(self._directory, error) from error
 
     def release(self) -> None:
         """Release the lock. The file stays: otherwise two processes could lock different files of the same name."""
         os.close(self._file)
 
 
-def folder_error(folder: Path, error: OSError) -> FolderError:
+def directory_error(directory: Path, error: OSError) -> DataDirectoryError:
     if isinstance(error, PermissionError) and error.filename is not None:
-        reason = denial_text(Path(error.filename), folder)
+        reason = denial_text(Path(error.filename), directory)
     else:
         reason = _REASONS.get(error.errno or 0, str(error.strerror))
-    return FolderError(f"the data directory {folder} can't be used: {reason}")
+    return DataDirectoryError(f"the data directory {directory} can't be used: {reason}")
 
 
 _REASONS = {

@@ -36,13 +36,13 @@ class StickyFailure:
         return self.first
 
 
-def engine_failure(error: Exception, folder: Path) -> EngineFailed:
-    """Convert an error of a library or of the system into the failure of the engine in `folder`."""
+def engine_failure(error: Exception, directory: Path) -> EngineFailed:
+    """Convert an error of a library or of the system into the failure of the engine in `directory`."""
     if _is_damage(error):
-        return EngineDamaged(f"the storage engine in {folder} is damaged: {error}")
-    if _is_full(error, folder):
-        return EngineFull(f"no space is left on the device of {folder} ({error})")
-    return EngineFailed(f"the storage engine in {folder} failed: {error}")
+        return EngineDamaged(f"the storage engine in {directory} is damaged: {error}")
+    if _is_full(error, directory):
+        return EngineFull(f"no space is left on the device of {directory} ({error})")
+    return EngineFailed(f"the storage engine in {directory} failed: {error}")
 
 
 def _is_damage(error: Exception) -> bool:
@@ -56,10 +56,10 @@ def _code_of(error: sqlite3.Error) -> int:
     return int(getattr(error, "sqlite_errorcode", 0)) & _PRIMARY_CODE
 
 
-def _is_full(error: Exception, folder: Path) -> bool:
+def _is_full(error: Exception, directory: Path) -> bool:
     """Whether the device is full. Libraries may report that as an I/O error, so the free space is checked too."""
     if isinstance(error, OSError):
         return error.errno in _FULL_ERRNOS
     if isinstance(error, sqlite3.Error) and _code_of(error) == sqlite3.SQLITE_FULL:
         return True
-    return os.strerror(errno.ENOSPC) in str(error) or os.statvfs(folder).f_bavail == 0
+    return os.strerror(errno.ENOSPC) in str(error) or os.statvfs(directory).f_bavail == 0

@@ -66,7 +66,7 @@ def table_exports_max(memory: MemoryBudget, root: Path = Path("/")) -> int:
 
 
 def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> Engine:
-    """Open or create an engine. Raises EngineUnavailable, FolderError (locked, read-only) or EngineFailed."""
+    """Open or create an engine. Raises EngineUnavailable, DataDirectoryError (locked, read-only) or EngineFailed."""
     try:
         return _open_engine(kind, path, memory or MemoryBudget())
     except EngineFailed as error:

@@ -27,7 +27,7 @@ from support.transcripts import check_transcript
 from ringhold import AccessDenied, Client, DeleteUser, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup import creating, restoring, selection, workers
-from ringhold.api.backup.stores import FolderStore
+from ringhold.api.backup.stores import DirectoryStore
 from ringhold.api.bulk import ExportInterrupted, export_file, exporting
 
 pytestmark = pytest.mark.long
@@ -277,7 +277,7 @@ def test_an_interrupted_increment_is_resumed_at_its_instant(client, tmp_path, mo
     fill(client, 20)
     expected = [(each.key, each.version) for each in client.scan()]
     monkeypatch.setattr(workers, "SEGMENTS_IN_FLIGHT", 1)
-    written = interrupt_after(monkeypatch, FolderStore, "write", 5)
+    written = interrupt_after(monkeypatch, DirectoryStore, "write", 5)
     with pytest.raises(backup.BackupInterrupted, match="--resume"):
         backup.create_backup(client, destination, backup.BackupOptions(incremental=True))
     client.delete_range(prefix="user/")

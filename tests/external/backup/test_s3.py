@@ -347,7 +347,7 @@ def test_bad_credentials_are_a_failure_of_the_destination(bucket, monkeypatch, t
         monkeypatch.setenv("AWS_ROLE_ARN", "arn:aws:iam::000000000000:role/any")
         monkeypatch.setenv("AWS_WEB_IDENTITY_TOKEN_FILE", str(tmp_path / "missing"))
     with pytest.raises(backup.DestinationFailed, match="check the AWS credentials"):
-        open_store(bucket).folders()
+        open_store(bucket).directories()
 
 
 def test_a_new_key_leads_to_a_full_backup(succeed, tmp_path):
@@ -381,7 +381,7 @@ def store_with_faults(bucket, spoil, faults):
         open_store(bucket).write(name, b"content")
     spoil(lambda request: faults.pop() if faults and request.path.endswith("/chunk") else None)
     store = open_store(bucket)
-    assert store.folders() == ["backup"]
+    assert store.directories() == ["backup"]
     return store
 
 

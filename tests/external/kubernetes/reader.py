@@ -449,7 +449,7 @@ def clusters_with_backups(reader):
 
 def delete_restore_points(reader):
     with opened_backups(reader) as destination:
-        for folder in destination.store.folders():
+        for folder in destination.store.directories():
             if folder.startswith(SERIES_PREFIX):
                 destination.store.remove(folder, [file.name for file in destination.store.files(folder)])
 

@@ -44,7 +44,7 @@ CONTENTS = {
 class MemoryStore(dict[str, bytes]):
     """A destination that can only be read."""
 
-    def folders(self) -> list[str]:
+    def directories(self) -> list[str]:
         return sorted({path.partition("/")[0] for path in self})
 
     def is_link(self, folder: str) -> bool:

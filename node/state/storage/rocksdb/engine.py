@@ -81,7 +81,10 @@ CHECKS_PER_MEMTABLE = 128
 
 
 class RocksdbEngine:
-    """An Engine in the directory `path`, which it locks. Raises FolderError, or EngineFailed for unusable files."""
+    """An Engine in the directory `path`, which it locks.
+
+    Raises DataDirectoryError, or EngineFailed for unusable files.
+    """
 
     name = "rocksdb"
     reuses_space_at_once = False
@@ -89,7 +92,7 @@ class RocksdbEngine:
     is_one_tree = False
 
     def __init__(self, path: Path, config: RocksdbConfig | None = None) -> None:
-        self._folder = path
+        self._directory = path
         self._failure = StickyFailure()
         self._guard = EngineCallGuard(path, self._failure)
         self._config = config or RocksdbConfig()
@@ -122,8 +125,8 @@ class RocksdbEngine:
                 self._room = CompactionRoom(database=self._database, config=self._config, is_suspended=is_suspended)
                 self._check_room()
                 tables = RocksdbTables(
-                    folder=path,
-                    live_folder=path / FILES,
+                    directory=path,
+                    live_directory=path / FILES,
                     config=self._config,
                     create_checkpoint=self._create_checkpoint,
                     ingest=self._ingest,
@@ -208,8 +211,12 @@ class RocksdbEngine:
 
     def stats(self) -> EngineStats:
         files: dict[str, os.DirEntry[str]] = {}  # by name, so that the links to a table count once
-        for folder in (*(self._folder / CHECKPOINTS).glob("*"), self._folder / TRANSFERS, self._folder / FILES):
-            with suppress(FileNotFoundError, NotADirectoryError), os.scandir(folder) as entries:
+        for directory in (
+            *(self._directory / CHECKPOINTS).glob("*"),
+            self._directory / TRANSFERS,
+            self._directory / FILES,
+        ):
+            with suppress(FileNotFoundError, NotADirectoryError), os.scandir(directory) as entries:
                 files.update((entry.name, entry) for entry in entries)
         disk_bytes = 0
         for file in files.values():
@@ -260,7 +267,7 @@ class RocksdbEngine:
             garbage = self._garbage.bytes, self._garbage.short_lived_bytes
             await self._in_background(self._reclaimer.abandon_pass)
             old_views = set(self._views)
-            old_logs = await self._in_background(lambda: set((self._folder / FILES).glob("*.log")))
+            old_logs = await self._in_background(lambda: set((self._directory / FILES).glob("*.log")))
             while not old_views.isdisjoint(self._views):
                 yield PurgeStep(0.0, is_waiting=True)
             purging = await self._in_background(self._new_purging_pass)
@@ -269,14 +276,14 @@ class RocksdbEngine:
                 yield PurgeStep(purging.share_done, is_waiting=not has_worked)
             with self._write_lock, self._guard:
                 self._garbage.subtract(*garbage)
-            manifest = await self._in_background(lambda: current_manifest(self._folder / FILES))
-            while await self._in_background(lambda: current_manifest(self._folder / FILES)) == manifest:
+            manifest = await self._in_background(lambda: current_manifest(self._directory / FILES))
+            while await self._in_background(lambda: current_manifest(self._directory / FILES)) == manifest:
                 await self._fill_manifest()
                 yield PurgeStep(1.0)
             outdated = old_logs | await self._in_background(lambda: outdated_files(self._database))
             while outdated := await self._in_background(partial(outdated_files, self._database, outdated)):
                 yield PurgeStep(1.0, is_waiting=True)
-            await self._in_background(lambda: empty_info_logs(self._folder / FILES))
+            await self._in_background(lambda: empty_info_logs(self._directory / FILES))
         finally:
             self._is_purging = False
 
@@ -284,7 +291,7 @@ class RocksdbEngine:
         return PurgingPass(database=self._database, config=self._config, reclaimer=self._reclaimer, room=self._room)
 
     async def _fill_manifest(self) -> None:
-        filler = await self._in_background(lambda: write_filler(self._folder))
+        filler = await self._in_background(lambda: write_filler(self._directory))
         try:
             await self._ingest(FILLER_KEY, filler, lambda: None)
         except TableFailed as error:
@@ -299,7 +306,7 @@ class RocksdbEngine:
                 view.close()  # an open iterator would keep the database open
             if self._failure.first is None:
                 self._syncs.sync_now()
-        self._failure.record(EngineFailed(f"the storage engine in {self._folder} is closed"))
+        self._failure.record(EngineFailed(f"the storage engine in {self._directory} is closed"))
 
     async def _ingest(self, prefix: bytes, path: Path, check: Callable[[], None]) -> None:
         """Add a table file (`TableImport.ingest`). It bypasses the WAL, so the batches before it are synced first."""
@@ -333,7 +340,7 @@ class RocksdbEngine:
     def _check_running(self) -> None:
         """Raise once background work has stopped, because no flush would complete. Requires the write lock."""
         if self._reclaimer.is_stopped:
-            raise EngineFailed(f"the storage engine in {self._folder} is closed")
+            raise EngineFailed(f"the storage engine in {self._directory} is closed")
 
     def _stop_background_work(self) -> None:
         """Abort the compactions, which can take minutes, and wait for the thread that may have asked for one."""
@@ -367,7 +374,7 @@ class RocksdbEngine:
             if self._room.is_flush_due(self._memtable_bytes()):
                 with self._write_lock:
                     self._rotate_log()
-            complete_syncs(self._folder)  # rocksdict for macOS is built without F_FULLFSYNC
+            complete_syncs(self._directory)  # rocksdict for macOS is built without F_FULLFSYNC
 
     def _rotate_log(self) -> None:
         """Sync the WAL and start a new WAL file by flushing the memtable in the background. Requires the write lock."""
@@ -416,8 +423,8 @@ class RocksdbEngine:
         self._create_checkpoint(copy)
         for file in copy.iterdir():
             sync_file(file)
-        for folder in (copy, path, path.parent):
-            sync_directory(folder)
+        for directory in (copy, path, path.parent):
+            sync_directory(directory)
 
 
 def _native(batch: WriteBatch) -> NativeBatch:

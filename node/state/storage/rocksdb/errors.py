@@ -39,8 +39,8 @@ class ExpectedStatus:
 class EngineCallGuard(ErrorTranslator):
     """Wraps every call of the engine: records its error as the failure, and rejects all calls after a failure."""
 
-    def __init__(self, folder: Path, failure: StickyFailure) -> None:
-        super().__init__(lambda error: failure.record(engine_failure(error, folder)))
+    def __init__(self, directory: Path, failure: StickyFailure) -> None:
+        super().__init__(lambda error: failure.record(engine_failure(error, directory)))
         self._failure = failure
 
     def __enter__(self) -> None:

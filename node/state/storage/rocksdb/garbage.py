@@ -168,6 +168,6 @@ def saved_estimate(path: Path, last_opening: int) -> int | None:
     return estimate if opening == last_opening else None
 
 
-def newest_options_number(folder: Path) -> int:
+def newest_options_number(directory: Path) -> int:
     """Identifies the last opening of a database, because each writes a file OPTIONS-N with a higher N. 0 if none."""
-    return max((int(file.name.removeprefix("OPTIONS-")) for file in folder.glob("OPTIONS-*[0-9]")), default=0)
+    return max((int(file.name.removeprefix("OPTIONS-")) for file in directory.glob("OPTIONS-*[0-9]")), default=0)

@@ -79,19 +79,19 @@ class RocksdbConfig:
         return max(self.block_cache_bytes, min(self.block_cache_bytes_max, stored_bytes // TABLE_BYTES_PER_CACHED_BYTE))
 
 
-def open_database(folder: Path, config: RocksdbConfig, cache: Cache, *, is_suspended: bool) -> Rdict:
+def open_database(directory: Path, config: RocksdbConfig, cache: Cache, *, is_suspended: bool) -> Rdict:
     """Open or create the database, with compactions off if `is_suspended`. Raises rocksdict's errors, and OSError."""
     options = _options_of(config, cache)
     options.set_disable_auto_compactions(is_suspended)
     # A new WAL file reserves space on the device, by default 35 MB, which a flush on a small device may then lack. With
     # one column family, this option limits that reservation and does nothing else.
-    device_bytes = shutil.disk_usage(folder.parent).total
+    device_bytes = shutil.disk_usage(directory.parent).total
     options.set_max_total_wal_size(max(MIB // 4, min(config.write_buffer_bytes, device_bytes // 200)))
     # Without `column_families`, rocksdict takes the rows' options from the last OPTIONS file, and loses the filters.
-    return Rdict(str(folder), options, column_families={"default": options})
+    return Rdict(str(directory), options, column_families={"default": options})
 
 
-def open_checkpoint(folder: Path) -> Rdict:
+def open_checkpoint(directory: Path) -> Rdict:
     """Open a checkpoint for one sequential read. Raises the errors of rocksdict."""
     options = _options_of(RocksdbConfig(open_files_max=64), Cache(2 * MIB))
     options.create_if_missing(False)
@@ -99,7 +99,7 @@ def open_checkpoint(folder: Path) -> Rdict:
     options.set_max_file_opening_threads(1)
     options.set_advise_random_on_open(False)
     access = AccessType.read_only(error_if_log_file_exist=False)
-    return Rdict(str(folder), options, column_families={"default": options}, access_type=access)
+    return Rdict(str(directory), options, column_families={"default": options}, access_type=access)
 
 
 def table_options(buffer_bytes: int) -> Options:

@@ -84,9 +84,9 @@ def current_manifest(files: Path) -> str:
     return (files / "CURRENT").read_text().strip()
 
 
-def write_filler(folder: Path) -> Path:
+def write_filler(directory: Path) -> Path:
     """Write a table to ingest, with the tombstone of FILLER_KEY. After a crash, the next start deletes it."""
-    path = folder / TRANSFERS / "filler"
+    path = directory / TRANSFERS / "filler"
     path.parent.mkdir(exist_ok=True)
     path.unlink(missing_ok=True)  # it may be a link to a table of the database
     writer = SstFileWriter(table_options(MIB))
@@ -119,6 +119,6 @@ def empty_info_logs(files: Path) -> None:
     sync_file(files / "LOG")
     for path in files.glob("LOG.old.*"):
         path.unlink(missing_ok=True)
-    for folder in (files, files.parent / TRANSFERS, files.parent / CHECKPOINTS):
-        if folder.exists():
-            sync_directory(folder)
+    for directory in (files, files.parent / TRANSFERS, files.parent / CHECKPOINTS):
+        if directory.exists():
+            sync_directory(directory)

@@ -213,16 +213,16 @@ class RocksdbTables:
     def __init__(
         self,
         *,
-        folder: Path,
-        live_folder: Path,
+        directory: Path,
+        live_directory: Path,
         config: RocksdbConfig,
         create_checkpoint: Callable[[Path], None],
         ingest: Callable[[bytes, Path, Check], Awaitable[None]],
         is_merge_behind: Callable[[], bool],
     ) -> None:
-        self._transfers = folder / TRANSFERS
-        self._checkpoints = folder / CHECKPOINTS
-        self._live_folder = live_folder
+        self._transfers = directory / TRANSFERS
+        self._checkpoints = directory / CHECKPOINTS
+        self._live_directory = live_directory
         self._config = config
         self._create_checkpoint = create_checkpoint
         self._ingest = ingest
@@ -260,17 +260,17 @@ class RocksdbTables:
     def _link_checkpoint(self, path: Path) -> None:
         """Create a checkpoint. Raises OSError without hard links: RocksDB would copy all tables holding the GIL."""
         self._checkpoints.mkdir(exist_ok=True)
-        os.link(self._live_folder / "IDENTITY", path)  # only tests whether hard links work here
+        os.link(self._live_directory / "IDENTITY", path)  # only tests whether hard links work here
         path.unlink()
         self._create_checkpoint(path)
 
 
-def delete_leftovers(folder: Path) -> None:
+def delete_leftovers(directory: Path) -> None:
     """Delete the checkpoints and partly received tables of an earlier process. Raises OSError."""
-    for file in (folder / TRANSFERS).glob("*"):
+    for file in (directory / TRANSFERS).glob("*"):
         file.unlink(missing_ok=True)
-    if (folder / CHECKPOINTS).exists():
-        shutil.rmtree(folder / CHECKPOINTS)
+    if (directory / CHECKPOINTS).exists():
+        shutil.rmtree(directory / CHECKPOINTS)
 
 
 def unsorted_ingested_bytes(database: Rdict) -> int:

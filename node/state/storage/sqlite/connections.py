@@ -142,7 +142,7 @@ class SqliteReader:
     """Reads on one read-only connection. Cursors are never left open: an open one retains old versions."""
 
     def __init__(self, *, path: Path, cache_bytes: int, failure: StickyFailure) -> None:
-        self._folder = path.parent
+        self._directory = path.parent
         self._failure = failure
         self._connection = connect(path, "ro", cache_bytes)
         self._cursor = self._connection.cursor()
@@ -167,7 +167,7 @@ class SqliteReader:
             with closing(self._connection.execute(sql, (start, end, limit))) as cursor:
                 return rows_within(cursor, bytes_max)
         except sqlite3.Error as error:
-            raise self._failure.record(engine_failure(error, self._folder)) from error
+            raise self._failure.record(engine_failure(error, self._directory)) from error
 
     def scan_keys(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
         if len(ranges) > 1 and limit <= JOINED_LIMIT_MAX:
@@ -180,7 +180,7 @@ class SqliteReader:
                 [key for (key,) in execute(sql, (bytearray(start), bytearray(end), limit))] for start, end in ranges
             ]
         except sqlite3.Error as error:
-            raise self._failure.record(engine_failure(error, self._folder)) from error
+            raise self._failure.record(engine_failure(error, self._directory)) from error
 
     def _scan_keys_together(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
         found: list[list[bytes]] = [[] for _ in ranges]
@@ -205,7 +205,7 @@ class SqliteReader:
                     if bytes_max < 0:
                         break
         except sqlite3.Error as error:
-            raise self._failure.record(engine_failure(error, self._folder)) from error
+            raise self._failure.record(engine_failure(error, self._directory)) from error
         return rows
 
     def pragma(self, name: str) -> int:
@@ -229,7 +229,7 @@ class SqliteReader:
         try:
             return self._cursor.execute(sql, values).fetchall()
         except sqlite3.Error as error:
-            raise self._failure.record(engine_failure(error, self._folder)) from error
+            raise self._failure.record(engine_failure(error, self._directory)) from error
 
 
 class PrefetchReaders:

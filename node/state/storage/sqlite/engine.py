@@ -38,7 +38,10 @@ LARGE_VALUES_FORMAT = 3
 
 
 class SqliteEngine:
-    """An Engine in the directory `path`, which it locks. Raises FolderError, or EngineFailed for an unusable file."""
+    """An Engine in the directory `path`, which it locks.
+
+    Raises DataDirectoryError, or EngineFailed for an unusable file.
+    """
 
     name = "sqlite"
     reuses_space_at_once = True
@@ -47,7 +50,7 @@ class SqliteEngine:
     tables: Tables | None = None
 
     def __init__(self, path: Path, config: SqliteConfig | None = None) -> None:
-        self._folder = path
+        self._directory = path
         self._config = config or SqliteConfig()
         self._replaced: SqliteFile | None = None  # after a rewrite, until its last view is closed
         self._flush_lock = threading.Lock()
@@ -159,7 +162,7 @@ class SqliteEngine:
                 await self._take_step()
             while self._has_replaced_file():
                 yield PurgeStep(1.0, is_waiting=not await self._take_step())
-            await self._in_background(lambda: sync_directory(self._folder))
+            await self._in_background(lambda: sync_directory(self._directory))
 
     def _has_replaced_file(self) -> bool:
         return self._replaced is not None
@@ -224,25 +227,25 @@ class SqliteEngine:
 
     def _bytes_of(self, pattern: str) -> int:
         size = 0
-        for path in self._folder.glob(pattern):
+        for path in self._directory.glob(pattern):
             with suppress(FileNotFoundError):  # deleted by the maintenance meanwhile
                 size += path.stat().st_size
         return size
 
 
-def copy_file(path: Path, folder: Path) -> None:
+def copy_file(path: Path, directory: Path) -> None:
     """Write a durable copy of the database, as of one moment, into a new directory. Blocks; raises OSError.
 
     The WAL can't be restarted during the copy and grows with every write.
     """
-    make_directory(folder.parent)
-    folder.mkdir()
-    copy = folder / FIRST_FILE
+    make_directory(directory.parent)
+    directory.mkdir()
+    copy = directory / FIRST_FILE
     try:
         with closing(connect(path, "ro")) as source, closing(connect(copy, "rwc")) as target:
             source.backup(target)
     except sqlite3.Error as error:
         raise OSError(errno.EIO, f"the copy failed: {error}", str(copy)) from error
     sync_file(copy)
-    sync_directory(folder)
-    sync_directory(folder.parent)
+    sync_directory(directory)
+    sync_directory(directory.parent)

@@ -26,15 +26,15 @@ ROWS_PER_WRITE = 256
 _NAME = re.compile(r"rows(?:-(\d+))?\.sqlite")
 
 
-def valid_file(folder: Path) -> Path:
+def valid_file(directory: Path) -> Path:
     """The newest complete file of an engine, which may not exist yet. Raises sqlite3.Error, OSError, EngineDamaged."""
-    files = sorted((path for path in folder.iterdir() if _NAME.fullmatch(path.name)), key=_number_of, reverse=True)
+    files = sorted((path for path in directory.iterdir() if _NAME.fullmatch(path.name)), key=_number_of, reverse=True)
     for path in files:
         if path.name == FIRST_FILE or _is_complete(path):
             return path
     if files:
-        raise EngineDamaged(f"the storage engine in {folder} is damaged: {files[0].name} is corrupt or incomplete")
-    return folder / FIRST_FILE
+        raise EngineDamaged(f"the storage engine in {directory} is damaged: {files[0].name} is corrupt or incomplete")
+    return directory / FIRST_FILE
 
 
 def delete_other_files(valid: Path) -> None:

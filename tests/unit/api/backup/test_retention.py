@@ -21,7 +21,7 @@ from ringhold.api.backup import (
     verify_backup,
 )
 from ringhold.api.backup.contents import BEGUN, MANIFEST, BackupOrigin
-from ringhold.api.backup.stores import FolderStore
+from ringhold.api.backup.stores import DirectoryStore
 
 DAY_S = 86_400
 
@@ -172,10 +172,10 @@ def test_a_mistyped_bucket_is_no_folder(place):
     """A folder that 0.2.0 has made of it can still be named."""
     with pytest.raises(InvalidBackupOptions, match="s3://BUCKET"):
         BackupDestination(place)
-    assert isinstance(BackupDestination(f"./{place}").store, FolderStore)
+    assert isinstance(BackupDestination(f"./{place}").store, DirectoryStore)
 
 
-class FailingStore(FolderStore):
+class FailingStore(DirectoryStore):
     """Fails after a number of removed files."""
 
     files_left = 0

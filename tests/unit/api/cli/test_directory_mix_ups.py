@@ -12,7 +12,7 @@ from support.ports import free_ports
 
 from ringhold import Client
 from ringhold.core.local.directories import has_data
-from ringhold.node.cli.commands.dev import data_folder
+from ringhold.node.cli.commands.dev import data_directory
 from ringhold.node.state.datadir.directory import DataDirectory
 from ringhold.node.state.datadir.mix_ups import refusal_for_serve
 
@@ -90,7 +90,7 @@ def test_a_directory_without_a_mix_up_is_accepted(tmp_path: Path, nodes: tuple[s
     create_nodes(*(tmp_path / node for node in nodes))
     assert refusal_for_serve(tmp_path, seeds=(), bootstrap_expect=None) is None
     assert has_data(tmp_path)
-    with data_folder(tmp_path, 1) as folder:
+    with data_directory(tmp_path, 1) as folder:
         assert folder == tmp_path
 
 

@@ -11,7 +11,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.views.errors import CommandFailed
 from ringhold.node.cli import processes
-from ringhold.node.cli.commands.dev import data_folder
+from ringhold.node.cli.commands.dev import data_directory
 from ringhold.node.cli.processes import (
     LocalNode,
     NodeProcesses,
@@ -87,20 +87,20 @@ def test_folder_of_another_cluster(existing: int, nodes: int, tmp_path: Path) ->
         (tmp_path / f"node-{number + 1}").mkdir()
     with (
         pytest.raises(CommandFailed, match=f"holds a cluster of {existing} nodes?: add --nodes {existing}"),
-        data_folder(tmp_path, nodes),
+        data_directory(tmp_path, nodes),
     ):
         pytest.fail("the folder was accepted")
 
 
 def test_data_folder(tmp_path: Path) -> None:
     """A temporary folder is deleted at the end. A given one is kept."""
-    with data_folder(None, 3) as folder:
+    with data_directory(None, 3) as folder:
         assert folder.is_dir()
     assert not folder.exists()
-    with data_folder(tmp_path / "new", 3) as folder:
+    with data_directory(tmp_path / "new", 3) as folder:
         assert folder == tmp_path / "new"
     (tmp_path / "node-1").mkdir()
-    with data_folder(tmp_path, 1):
+    with data_directory(tmp_path, 1):
         pass
     assert tmp_path.is_dir()
 

@@ -15,7 +15,7 @@ from ringhold.node.state.datadir.disk_space import (
     DiskSpace,
     LocalDirectoryDevice,
 )
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 
 
 @pytest.fixture
@@ -80,5 +80,5 @@ def test_a_ballast_that_cannot_be_deleted_is_reported(
         raise PermissionError(13, "Permission denied")
 
     monkeypatch.setattr(Path, "unlink", refuse)
-    with pytest.raises(FolderError, match="permission denied"):
+    with pytest.raises(DataDirectoryError, match="permission denied"):
         device.release_ballast()

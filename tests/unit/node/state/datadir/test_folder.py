@@ -14,7 +14,7 @@ import pytest
 
 from ringhold.gossip.core.member import GENERATION_MAX
 from ringhold.node.state.datadir.directory import DataDirectory, Identity, _checksum, format_identity, parse_identity
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 
 HOLDER = """
 import sys
@@ -58,7 +58,9 @@ def test_the_cluster_id_is_stored(folder: DataDirectory) -> None:
     assert formed == folder.save_cluster("c-1", formed=False) == folder.identity() == replace(adopted, formed=True)
     assert folder.start_generation().cluster_id == "c-1"
     assert make(folder, name="b").cluster_id == "c-1"
-    with pytest.raises(FolderError, match="belongs to the cluster with id c-1, but its engine to that with id c-2"):
+    with pytest.raises(
+        DataDirectoryError, match="belongs to the cluster with id c-1, but its engine to that with id c-2"
+    ):
         folder.save_cluster("c-2", formed=False)
 
 
@@ -69,7 +71,7 @@ def test_a_recovery_changes_the_cluster_id(folder: DataDirectory) -> None:
     for _ in range(2):
         assert folder.change_cluster("c-1", "c-2").cluster_id == "c-2"
     assert folder.identity() == folder.save_cluster("c-2", formed=True)
-    with pytest.raises(FolderError, match="does not belong to the cluster with id c-1"):
+    with pytest.raises(DataDirectoryError, match="does not belong to the cluster with id c-1"):
         folder.change_cluster("c-1", "c-3")
 
 
@@ -80,7 +82,7 @@ def test_an_engine_without_an_identity_is_rejected(folder: DataDirectory) -> Non
     (folder.engine_path / "rows").write_bytes(b"")
     assert make(folder) == first
     (folder.path / "identity.json").unlink()
-    with pytest.raises(FolderError, match=r"has an engine, but its identity\.json is missing"):
+    with pytest.raises(DataDirectoryError, match=r"has an engine, but its identity\.json is missing"):
         make(folder)
 
 
@@ -113,7 +115,7 @@ def test_the_generation_exceeds_the_one_that_other_nodes_know(folder: DataDirect
 def test_a_generation_that_other_nodes_refuse_is_not_stored(folder: DataDirectory) -> None:
     """Another machine may have reported it. The node can start again."""
     folder.open_identity(name="a", cluster="c", engine="sqlite")
-    with pytest.raises(FolderError, match="the highest one is"):
+    with pytest.raises(DataDirectoryError, match="the highest one is"):
         folder.start_generation(above=GENERATION_MAX)
     assert folder.start_generation().generation == 1
 
@@ -135,7 +137,7 @@ def test_a_node_can_be_renamed(folder: DataDirectory) -> None:
 def test_another_cluster_or_engine_is_rejected(folder: DataDirectory, wanted: dict[str, str], sentence: str) -> None:
     """The error contains both names, and the folder is not changed."""
     first = make(folder)
-    with pytest.raises(FolderError, match=sentence):
+    with pytest.raises(DataDirectoryError, match=sentence):
         make(folder, **wanted)
     assert folder.identity() == first
 
@@ -149,7 +151,7 @@ def test_a_second_process_is_rejected_while_the_first_runs(tmp_path: Path) -> No
     with holder:
         assert holder.stdout is not None
         assert holder.stdout.readline() == "held\n"
-        with pytest.raises(FolderError, match=f"is in use by process {holder.pid}$"):
+        with pytest.raises(DataDirectoryError, match=f"is in use by process {holder.pid}$"):
             DataDirectory(tmp_path)
         holder.kill()
     DataDirectory(tmp_path).close()
@@ -168,7 +170,7 @@ def test_a_damaged_identity_file_is_rejected(folder: DataDirectory) -> None:
         b'{"format": 2, "identity": {}}',
     ):
         path.write_bytes(content)
-        with pytest.raises(FolderError, match=r"identity file .*identity\.json is damaged"):
+        with pytest.raises(DataDirectoryError, match=r"identity file .*identity\.json is damaged"):
             make(folder)
         assert path.read_bytes() == content
 
@@ -194,9 +196,9 @@ def test_a_temporary_file_of_a_crash_is_ignored(folder: DataDirectory) -> None:
 def test_a_file_is_rejected(tmp_path: Path) -> None:
     """The path is a file, or contains one."""
     (tmp_path / "file").write_text("")
-    with pytest.raises(FolderError, match="a file of that name exists"):
+    with pytest.raises(DataDirectoryError, match="a file of that name exists"):
         DataDirectory(tmp_path / "file")
-    with pytest.raises(FolderError, match=r"not a directory|file of that name"):
+    with pytest.raises(DataDirectoryError, match=r"not a directory|file of that name"):
         DataDirectory(tmp_path / "file" / "node")
 
 
@@ -205,7 +207,7 @@ def test_a_folder_without_write_permission_is_rejected() -> None:
     with TemporaryDirectory() as path:
         Path(path).chmod(0o555)
         for folder in (Path(path), Path(path) / "new"):
-            with unprivileged(), pytest.raises(FolderError, match="permission denied"):
+            with unprivileged(), pytest.raises(DataDirectoryError, match="permission denied"):
                 DataDirectory(folder)
 
 
@@ -223,7 +225,7 @@ def test_a_folder_of_another_format_is_refused(tmp_path: Path) -> None:
     """It is not reported as damaged."""
     (tmp_path / "identity.json").write_text(json.dumps({"format": 1, "identity": {}, "checksum": _checksum({})}))
     folder = DataDirectory(tmp_path)
-    with pytest.raises(FolderError, match=r"has storage format 1: .* `ringhold upgrade DIR...`"):
+    with pytest.raises(DataDirectoryError, match=r"has storage format 1: .* `ringhold upgrade DIR...`"):
         folder.identity()
     folder.close()
 
@@ -239,7 +241,7 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataDirectory) -> Non
     assert document["format"] == 3
     assert folder.pin_level(8).format == 9
     path.write_text(json.dumps(document | {"format": 11}))
-    with pytest.raises(FolderError, match=r"has storage format 11.*Start it with the newer release"):
+    with pytest.raises(DataDirectoryError, match=r"has storage format 11.*Start it with the newer release"):
         folder.identity()
 
 

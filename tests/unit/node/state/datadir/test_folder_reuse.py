@@ -10,7 +10,7 @@ import pytest
 from ringhold.node.state.datadir import directory_reuse
 from ringhold.node.state.datadir.directory import DataDirectory, Identity
 from ringhold.node.state.datadir.directory_reuse import reuse_directory
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.synced_position import POSITION_FILE
 
 
@@ -170,7 +170,7 @@ def test_a_read_only_folder_is_reported(folder: DataDirectory, monkeypatch: pyte
         raise OSError(30, "read-only")
 
     monkeypatch.setattr(Path, "rename", refused)
-    with pytest.raises(FolderError, match="can't be used: it is read-only"):
+    with pytest.raises(DataDirectoryError, match="can't be used: it is read-only"):
         next_node(folder)
     stored = folder.identity()
     assert stored is not None

@@ -18,7 +18,7 @@ from ringhold.node.cli.doctor.node_user import NodeUser, acting_as
 from ringhold.node.state.datadir.cluster_secret import create_cluster_secret
 from ringhold.node.state.datadir.directory import DataDirectory, read_identity
 from ringhold.node.state.datadir.ownership import give_files, preserving_access
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import EngineDamaged, EngineFailed
 from ringhold.node.state.storage.opening import ENGINES, open_engine
 
@@ -136,13 +136,16 @@ def test_a_permission_error_names_the_file(top: Path) -> None:
     node = give(make_node(top / "node", "sqlite"), SERVICE)
     os.chown(node / "identity.json", 0, 0)
     message = f"denied for {node}/identity.json, which belongs to root, .* chown -R nobody {node}$"
-    with as_user(SERVICE), pytest.raises(FolderError, match=message):
+    with as_user(SERVICE), pytest.raises(DataDirectoryError, match=message):
         read_identity(node)
 
 
 def test_no_chown_is_suggested_for_a_directory_without_a_node(top: Path) -> None:
     """It may be a directory of the system that was given by mistake."""
-    with as_user(SERVICE), pytest.raises(FolderError, match=f"denied for {top}, which belongs to root, .* nobody$"):
+    with (
+        as_user(SERVICE),
+        pytest.raises(DataDirectoryError, match=f"denied for {top}, which belongs to root, .* nobody$"),
+    ):
         DataDirectory(top)
 
 

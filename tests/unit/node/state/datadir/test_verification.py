@@ -29,7 +29,7 @@ from ringhold.node.state.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, R
 from ringhold.node.state.own_records.topology_store import FIRST_TOPOLOGY_KEY, TOPOLOGY_KEY
 from ringhold.node.state.storage.cache import CachedEngine
 from ringhold.node.state.storage.checksums import add_checksum
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import Engine, EngineDamaged, EngineFailed, WriteBatch
 from ringhold.node.state.storage.keyspace import vote_key
 from ringhold.node.state.storage.opening import ENGINES, open_engine
@@ -67,19 +67,19 @@ class Disk:
         return self.engine / "rows.rocksdb" if self.kind == "rocksdb" else self.engine / "rows.sqlite"
 
     def open(self) -> tuple[DataDirectory, SequencedEngine]:
-        """Start the node until its engine is open. Raises FolderError, EngineFailed."""
+        """Start the node until its engine is open. Raises DataDirectoryError, EngineFailed."""
         folder = DataDirectory(self.path)
         try:
             folder.open_identity(name="a", cluster="c", engine=self.kind, new_node_id=lambda: NODE_ID)
             return folder, EngineOpener(
-                folder=folder,
+                directory=folder,
                 identity=folder.start_generation(),
                 seeds=self.seeds,
                 open_engine=partial(open_engine, self.kind),
                 random_bits=self._random_bits,
                 log=self._log,
             ).open()
-        except (FolderError, EngineFailed):
+        except (DataDirectoryError, EngineFailed):
             folder.close()
             raise
 
@@ -320,11 +320,11 @@ def test_a_node_does_not_start_if_only_it_had_the_data(disk: Disk, damage: Calla
     disk.start_and_stop(member_of(ALONE))
     damage(disk)
     for _ in range(2):
-        with pytest.raises(FolderError, match=r"^DATA_LOSS: the engine in .* has lost data: .*recover --unsafe"):
+        with pytest.raises(DataDirectoryError, match=r"^DATA_LOSS: the engine in .* has lost data: .*recover --unsafe"):
             disk.open()
     assert disk.archives() == []
     if damage is delete_position_file:
-        with pytest.raises(FolderError, match="no other node has a replica of 9 of its groups"):
+        with pytest.raises(DataDirectoryError, match="no other node has a replica of 9 of its groups"):
             disk.open()
 
 
@@ -334,7 +334,7 @@ def test_a_node_does_not_start_if_it_knows_no_other_node(disk: Disk) -> None:
     disk.seeds = []
     delete_rows(disk)
     with pytest.raises(
-        FolderError, match=r"DATA_LOSS.*no other node is known to copy the data from \(--seeds names none"
+        DataDirectoryError, match=r"DATA_LOSS.*no other node is known to copy the data from \(--seeds names none"
     ):
         disk.open()
 
@@ -384,7 +384,7 @@ def test_an_interrupted_recovery_must_be_applied_again(disk: Disk, is_lost: bool
     disk.start_and_stop(lambda folder, engine: engine.write(WriteBatch({TOPOLOGY_KEY: recovered})))
     if is_lost:
         delete_position_file(disk)
-    with pytest.raises(FolderError, match=r"apply the recovery plan again \(ringhold recover\)"):
+    with pytest.raises(DataDirectoryError, match=r"apply the recovery plan again \(ringhold recover\)"):
         start_until_adopted(disk)
     assert disk.archives() == []
 

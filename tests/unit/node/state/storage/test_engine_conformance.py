@@ -10,7 +10,7 @@ import pytest
 from support.memory_engine import ColdDisk, MemoryEngine
 
 from ringhold.node.state.storage.cache import CachedEngine
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
 from ringhold.node.state.storage.opening import ENGINES, open_engine
 from ringhold.node.state.storage.prefetch_threads import THREADS
@@ -345,7 +345,7 @@ def test_engine_locks_its_folder(kind: str, tmp_path: Path) -> None:
     """`close` and a failed opening release the lock."""
     first = open_engine(kind, tmp_path / "engine")
     for _ in range(2):
-        with pytest.raises(FolderError, match="in use by process"):
+        with pytest.raises(DataDirectoryError, match="in use by process"):
             open_engine(kind, tmp_path / "engine")
     first.close()
     open_engine(kind, tmp_path / "engine").close()

@@ -13,7 +13,7 @@ from support.engine_writer import ExpectedRows, all_rows, last_batch_number, sma
 from support.skips import skip_without
 
 from ringhold.node.state.datadir.directory import DataDirectory
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import Engine, EngineFull, WriteBatch
 from ringhold.node.state.storage.opening import ENGINES, open_engine
 
@@ -76,7 +76,7 @@ def test_identity_on_a_full_device(tmp_path: Path) -> None:
         folder = DataDirectory(device / "node")
         before = folder.open_identity(name="a", cluster="c", engine="sqlite")
         fill(device / "ballast")
-        with pytest.raises(FolderError, match="no space is left"):
+        with pytest.raises(DataDirectoryError, match="no space is left"):
             folder.start_generation()
         assert folder.identity() == before
         folder.close()
@@ -101,7 +101,7 @@ def fill(path: Path) -> None:
 def test_read_only_device(kind: str, tmp_path: Path) -> None:
     """Neither the data folder nor an engine can be opened, and the error has one sentence."""
     with mounted(tmp_path / "device", "ro,size=1m") as device:
-        with pytest.raises(FolderError, match="it is read-only"):
+        with pytest.raises(DataDirectoryError, match="it is read-only"):
             DataDirectory(device)
-        with pytest.raises(FolderError, match="it is read-only"):
+        with pytest.raises(DataDirectoryError, match="it is read-only"):
             open_engine(kind, device / "engine")

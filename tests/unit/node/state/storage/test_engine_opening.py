@@ -11,7 +11,7 @@ import pytest
 from ringhold.node.config import NodeConfig
 from ringhold.node.process.startup import open_storage
 from ringhold.node.state.datadir.directory import DataDirectory
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import EngineFailed
 from ringhold.node.state.storage.opening import ENGINES, EngineUnavailable, open_engine
 
@@ -52,7 +52,7 @@ def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, m
 def test_path_is_a_file(kind: str, tmp_path: Path) -> None:
     """The error has one sentence."""
     (tmp_path / "engine").write_text("")
-    with pytest.raises(FolderError, match=r"a file of that name exists|not a directory"):
+    with pytest.raises(DataDirectoryError, match=r"a file of that name exists|not a directory"):
         open_engine(kind, tmp_path / "engine")
 
 

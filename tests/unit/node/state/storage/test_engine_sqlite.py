@@ -13,7 +13,7 @@ import pytest
 from sqlitedict import SqliteDict
 from support.engine_writer import log_restarts
 
-from ringhold.node.state.storage.directory_lock import FolderError
+from ringhold.node.state.storage.directory_lock import DataDirectoryError
 from ringhold.node.state.storage.engine import EngineFailed, ViewClosed, WriteBatch
 from ringhold.node.state.storage.sqlite.connections import SqliteWriter
 from ringhold.node.state.storage.sqlite.engine import SqliteEngine
@@ -227,5 +227,5 @@ def test_failed_opening_releases_the_folder(tmp_path: Path, monkeypatch: pytest.
 def test_folder_without_a_lock_file(tmp_path: Path) -> None:
     """If the lock file can't be created, the error has one sentence."""
     (tmp_path / "engine.lock").mkdir()
-    with pytest.raises(FolderError, match="can't be used"):
+    with pytest.raises(DataDirectoryError, match="can't be used"):
         SqliteEngine(tmp_path)
