@@ -89,7 +89,7 @@ def test_warming_ends_when_reads_are_fast_again():
 
     async def scenario(cluster):
         disk, *_ = await with_cold_records(cluster)
-        state = cluster.node("n1").gateway.router.groups.get_warming
+        state = cluster.node("n1").gateway.router.groups.cold_gets
 
         async def get(keys):
             await pass_time(0.1)

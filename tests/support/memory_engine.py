@@ -94,7 +94,7 @@ class ColdDisk:
         self.blocking_reads += missed
         self._block(missed * self.read_s)
 
-    async def warm(self, keys: Sequence[bytes]) -> None:
+    async def prefetch(self, keys: Sequence[bytes]) -> None:
         await asyncio.sleep(0 if all(key in self._cached for key in keys) else self.read_s)
         self.warming_reads += self._load(keys)
 
@@ -197,12 +197,12 @@ class MemoryEngine:
     def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
         return () if self.disk is None else keys
 
-    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+    async def prefetch(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         self._failure.check()
         left = list(keys)
         while self.disk is not None and left and bytes_max > 0:
             some, left = left[:THREADS], left[THREADS:]
-            await self.disk.warm(some)
+            await self.disk.prefetch(some)
             for key in some:
                 value = self._rows.get(key)
                 bytes_max -= len(value or b"")

@@ -395,5 +395,5 @@ async def prefetch_entries(engine: Engine, cold_reads: ColdReadDetector, entries
     index_keys_of = partial(changed_index_keys, new_contents, built_entries) if engine.is_one_tree else None
     cold_keys = cold_reads.cold_keys([*(key for key in keys if key not in new_contents), *new_contents], index_keys_of)
     if cold_keys:
-        await engine.warm(cold_keys, index_keys_of, PREFETCHED_BYTES_MAX)
+        await engine.prefetch(cold_keys, index_keys_of, PREFETCHED_BYTES_MAX)
     return bool(cold_keys)

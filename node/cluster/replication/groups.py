@@ -64,9 +64,9 @@ class Groups:
         """The size of the records that were read by key, for each group."""
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
-        self.get_warming = ColdReadDetector(engine=engine, now=clock.now)
-        self.page_warming = ColdReadDetector(engine=engine, now=clock.now)
-        self.seek_warming = ColdReadDetector(engine=engine, now=clock.now)
+        self.cold_gets = ColdReadDetector(engine=engine, now=clock.now)
+        self.cold_pages = ColdReadDetector(engine=engine, now=clock.now)
+        self.cold_seeks = ColdReadDetector(engine=engine, now=clock.now)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas
@@ -182,14 +182,14 @@ class Groups:
         await read.future
 
     def cold_rows(self, group: int, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """The stored keys to `warm` before these records are read, so that the read does not wait for the disk."""
-        if not self.get_warming.needs_keys() or group not in self._state_machines:
+        """The stored keys to `prefetch` before these records are read, so that the read does not wait for the disk."""
+        if not self.cold_gets.needs_keys() or group not in self._state_machines:
             return ()
-        return self.get_warming.cold_keys([keyspace.row_key(group, key) for key in keys])
+        return self.cold_gets.cold_keys([keyspace.row_key(group, key) for key in keys])
 
-    async def warm(self, cold_rows: Sequence[bytes], bytes_max: int) -> None:
+    async def prefetch(self, cold_rows: Sequence[bytes], bytes_max: int) -> None:
         """Prefetch rows from the disk. Anything can change meanwhile, so check the leadership afterwards."""
-        await self._engine.warm(cold_rows, bytes_max=bytes_max or self._answer_bytes_max)
+        await self._engine.prefetch(cold_rows, bytes_max=bytes_max or self._answer_bytes_max)
 
     def read(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The newest rows under `keys`. The group must have a read lease.

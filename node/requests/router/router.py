@@ -578,7 +578,7 @@ async def prefetch_records(groups: Groups, group: int, keys: Sequence[bytes], by
     if cold_rows := groups.cold_rows(group, keys):
         try:
             async with asyncio.timeout(timeout_s):
-                await groups.warm(cold_rows, bytes_max)
+                await groups.prefetch(cold_rows, bytes_max)
         except TimeoutError as error:
             raise RequestLost("the disk has not returned the records in time") from error
 

@@ -34,7 +34,7 @@ LOOKUPS_MAX = 32
 LONG_LIST_VALUES_MAX = RECORD_ENTRIES_MAX
 """The limit for the sum of `long_list_values` in a command that can't pause. Any one record must fit."""
 
-WARMED_ENTRY_BYTES_MAX = 16 * 1024
+PREFETCHED_ENTRY_BYTES_MAX = 16 * 1024
 """The index rows of a record with more entries are not prefetched: parsing them would hold the GIL."""
 
 
@@ -152,7 +152,7 @@ def changed_index_keys(
     new = with_derived(NO_INDEXES, built[key]) if key in built else without_value(contents[key])
     try:
         old = NO_INDEXES if stored is None or key in built else without_value(verify_checksum(stored)[ROW_HEAD_BYTES:])
-        if old == new or len(old) + len(new) > WARMED_ENTRY_BYTES_MAX:
+        if old == new or len(old) + len(new) > PREFETCHED_ENTRY_BYTES_MAX:
             return []
         changed = set(stored_entries(old)).symmetric_difference(stored_entries(new))
     except Damaged:

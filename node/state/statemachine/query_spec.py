@@ -252,7 +252,7 @@ class QuerySpec(Struct, frozen=True):
     test: RecordTest = RecordTest()
     result: Output = Output()
     announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
-    """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
+    """If there is one, it gets the keys of rows before they are looked up, and may pause until they are cached."""
     budget: ReadBudget = ReadBudget()
     tested: TestedRecords | None = None
     """If there is one, a read with a filter reports its progress there (query/leader/forecasts.py)."""

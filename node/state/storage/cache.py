@@ -37,7 +37,7 @@ class CachedEngine:
         self.is_one_tree = engine.is_one_tree
         self.tables = engine.tables
         self.disk_reads = engine.disk_reads
-        self.warm = engine.warm
+        self.prefetch = engine.prefetch
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
         self.purge_bytes = engine.purge_bytes

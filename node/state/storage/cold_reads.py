@@ -1,4 +1,4 @@
-"""Decides whether threads prefetch (*warm*) rows for the event loop: only while recent reads waited for the disk.
+"""Decides whether threads prefetch rows for the event loop: only while recent reads waited for the disk.
 
 A thread can't tell that, because it also waits for the interpreter lock. So now and then the loop reads a key itself,
 as a *probe*. docs/internals/storage.md#cold-data says which reads are prefetched, and which still wait for the disk.
@@ -46,9 +46,9 @@ class ColdReadDetector:
         return self.is_cold or self._now() >= self._probe_at
 
     def cold_keys(self, keys: Sequence[bytes], further: FurtherKeys | None = None) -> Sequence[bytes]:
-        """The keys that the caller should pass to `Engine.warm` before it reads them. Raises EngineFailed."""
+        """The keys that the caller should pass to `Engine.prefetch` before it reads them. Raises EngineFailed."""
         uncached = self._engine.uncached(keys)
-        # While the rows are cold, a read of cached keys leaves the probe to the next read: only probes end the warming.
+        # While the rows are cold, a read of cached keys leaves the probe to the next read: only probes end prefetching.
         if self._now() >= self._probe_at and (uncached or not self.is_cold):
             self._probe_at = self._now() + PROBE_INTERVAL_S
             for key in reversed(uncached):

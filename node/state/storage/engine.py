@@ -175,7 +175,7 @@ class Engine(Reader, Protocol):
     def disk_reads(self) -> int | None:
         """A counter that grows when the calling thread reads from the disk. None if the system does not tell."""
 
-    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+    async def prefetch(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         """Bring rows into the caches, many at once and without blocking, so that reading them next is fast.
 
         Begins no further read when the values have reached `bytes_max`. A failure may show only in the next read.

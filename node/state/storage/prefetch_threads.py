@@ -24,7 +24,7 @@ _THREAD: int | None = getattr(resource, "RUSAGE_THREAD", None)
 
 @dataclass(slots=True, eq=False)
 class PrefetchJob:
-    """One call of `warm`. `turns` counts how often it is in the queue or in a thread."""
+    """One call of `prefetch`. `turns` counts how often it is in the queue or in a thread."""
 
     keys: deque[bytes]
     further: FurtherKeys | None
@@ -49,7 +49,7 @@ class PrefetchThreads:
         self._reads = 0
         self._watchdog: asyncio.TimerHandle | None = None
 
-    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None, bytes_max: float) -> None:
+    async def prefetch(self, keys: Sequence[bytes], further: FurtherKeys | None, bytes_max: float) -> None:
         if not keys:
             return
         loop = asyncio.get_running_loop()

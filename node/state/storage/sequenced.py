@@ -87,7 +87,7 @@ class SequencedEngine:
         self.tables = engine.tables
         self.uncached = engine.uncached
         self.disk_reads = engine.disk_reads
-        self.warm = engine.warm
+        self.prefetch = engine.prefetch
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
         self.purge_bytes = engine.purge_bytes

@@ -231,9 +231,9 @@ class LocalQueries:
             pause = read.pause
 
             # 3. Rare: prefetch, if reads from the disk have been slow. Other reads advance while this one waits for it.
-            if self._groups.page_warming.needs_keys():
+            if self._groups.cold_pages.needs_keys():
                 spec, pause = self._with_prefetched_records(spec, pause)
-            if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
+            if self._replica_set.engine.is_one_tree and self._groups.cold_seeks.needs_keys():
                 await self._prefetch_seeks(groups, spec, until)
 
             # 4. Read. `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
@@ -403,13 +403,13 @@ class LocalQueries:
 
     def _with_prefetched_records(self, spec: QuerySpec, pause: Pause) -> tuple[QuerySpec, Pause]:
         """Return a query that announces which records it needs next, and a pause that prefetches them."""
-        prefetcher = PagePrefetcher(engine=self._replica_set.engine, detector=self._groups.page_warming, pause=pause)
+        prefetcher = PagePrefetcher(engine=self._replica_set.engine, detector=self._groups.cold_pages, pause=pause)
         return replace(spec, announce=prefetcher.announce), prefetcher.pause
 
     async def _prefetch_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Look up the keys at which the query begins. In an engine that `is_one_tree`, this loads what a seek needs."""
-        if cold_keys := self._groups.seek_warming.cold_keys(first_seek_keys(groups, spec)):
-            await wait_until(until, self._replica_set.engine.warm(cold_keys))
+        if cold_keys := self._groups.cold_seeks.cold_keys(first_seek_keys(groups, spec)):
+            await wait_until(until, self._replica_set.engine.prefetch(cold_keys))
 
     def _rebuild_replica(self, error: RowsDamaged, viewed: ViewedGroups) -> None:
         is_same_replica = self._replica_set.records[error.group] is viewed.records[error.group]

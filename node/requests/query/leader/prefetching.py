@@ -49,5 +49,5 @@ class PagePrefetcher:
     async def pause(self) -> None:
         keys, self._keys = self._keys, ()
         if keys:
-            await self._engine.warm(keys, bytes_max=PREFETCHED_BYTES_MAX)
+            await self._engine.prefetch(keys, bytes_max=PREFETCHED_BYTES_MAX)
         await self._pause()

@@ -144,8 +144,8 @@ class RocksdbEngine:
             )
             opened.callback(self._stop_background_work)
             opened.callback(self._syncs.close)
-            self._warming = PrefetchThreads(lambda key: self.get_many([key])[0])  # `get` would keep the GIL
-            opened.callback(self._warming.close)
+            self._prefetch_threads = PrefetchThreads(lambda key: self.get_many([key])[0])  # `get` would keep the GIL
+            opened.callback(self._prefetch_threads.close)
             self._opened = opened.pop_all()
 
     def get(self, key: bytes) -> bytes | None:
@@ -173,9 +173,9 @@ class RocksdbEngine:
     def disk_reads(self) -> int | None:
         return disk_reads_of_thread()
 
-    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+    async def prefetch(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         self._failure.check()
-        await self._warming.warm(keys, further, bytes_max)
+        await self._prefetch_threads.prefetch(keys, further, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         with self._write_lock, self._guard:

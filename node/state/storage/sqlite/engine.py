@@ -68,8 +68,8 @@ class SqliteEngine:
             opened.callback(self._close_other_files)
             opened.callback(self._syncs.close)
             self._background = opened.enter_context(ThreadPoolExecutor(1, thread_name_prefix="engine-maintenance"))
-            self._warming = PrefetchThreads(lambda key: self._file.warming.get(key))  # noqa: PLW0108 - as above
-            opened.callback(self._warming.close)
+            self._prefetch_threads = PrefetchThreads(lambda key: self._file.prefetch_readers.get(key))  # noqa: PLW0108 - as above
+            opened.callback(self._prefetch_threads.close)
             self._opened = opened.pop_all()
 
     def get(self, key: bytes) -> bytes | None:
@@ -87,9 +87,9 @@ class SqliteEngine:
     def disk_reads(self) -> int | None:
         return disk_reads_of_thread()
 
-    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+    async def prefetch(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
         self._file.failure.check()
-        await self._warming.warm(keys, further, bytes_max)
+        await self._prefetch_threads.prefetch(keys, further, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         self._file.failure.check()

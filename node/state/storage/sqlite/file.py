@@ -73,10 +73,14 @@ class SqliteFile:
             self.background_reader = self._open_reader()
             opened.callback(self.background_reader.close)
             opened.callback(self._close_idle)
-            self.warming = PrefetchReaders(self._open_for_warming)
-            opened.callback(self.warming.close)
+            self.prefetch_readers = PrefetchReaders(self._open_for_prefetching)
+            opened.callback(self.prefetch_readers.close)
             self.log = WriteAheadLog(
-                writer=self._writer, warming=self.warming, config=config, failure=self.failure, opened=opened
+                writer=self._writer,
+                prefetch_readers=self.prefetch_readers,
+                config=config,
+                failure=self.failure,
+                opened=opened,
             )
             # What a killed process has left in the system's cache is readable from here on, so it must be durable.
             # SQLite would sync the directory with its own first sync of the WAL, but it may never sync the WAL itself.
@@ -149,7 +153,7 @@ class SqliteFile:
     def _open_reader(self) -> SqliteReader:
         return SqliteReader(path=self.path, cache_bytes=self._config.view_cache_bytes, failure=self.failure)
 
-    def _open_for_warming(self) -> SqliteReader:
+    def _open_for_prefetching(self) -> SqliteReader:
         with self.recording_failure():
             return SqliteReader(path=self.path, cache_bytes=self._config.view_cache_bytes // 4, failure=self.failure)
 

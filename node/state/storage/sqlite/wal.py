@@ -57,7 +57,7 @@ class WriteAheadLog:
         self,
         *,
         writer: SqliteWriter,
-        warming: PrefetchReaders,
+        prefetch_readers: PrefetchReaders,
         config: SqliteConfig,
         failure: StickyFailure,
         opened: ExitStack,
@@ -65,7 +65,7 @@ class WriteAheadLog:
         self.write_lock = threading.Lock()  # held while the writer is in use
         self.is_too_long = False
         self._writer = writer
-        self._warming = warming
+        self._prefetch_readers = prefetch_readers
         self._config = config
         self._failure = failure
         self._pages_between = config.checkpoint_bytes // PAGE_BYTES
@@ -140,7 +140,7 @@ class WriteAheadLog:
 
     def restart_now(self) -> bool:
         """Copy and restart the WAL while writers wait. Returns False if a view prevents it."""
-        with self._connection_lock, self._warming.paused(), self.write_lock:
+        with self._connection_lock, self._prefetch_readers.paused(), self.write_lock:
             self._can_complete = False
             return self._copy() and self._restart()
 
@@ -150,7 +150,7 @@ class WriteAheadLog:
             self._copy_most()
             counted = self._counted
             if self._copy():
-                with self._warming.paused(), self.write_lock:
+                with self._prefetch_readers.paused(), self.write_lock:
                     if self._counted == counted:
                         self._can_complete = False
                         self._limit_file(0)
@@ -172,7 +172,7 @@ class WriteAheadLog:
         first_pages = self._pages_in_log
         self._can_complete = self._copy() or self._pages_copied >= first_pages  # otherwise a view retains pages
         if self._can_complete and self.is_long:
-            with self._warming.paused(), self.write_lock:
+            with self._prefetch_readers.paused(), self.write_lock:
                 self._can_complete = False
                 if self._copy():
                     self._restart()
@@ -185,7 +185,7 @@ class WriteAheadLog:
             self._can_complete = False
             counted = self._counted
             if self._copy():
-                with self._warming.paused(), self.write_lock:
+                with self._prefetch_readers.paused(), self.write_lock:
                     if self._counted == counted:
                         self._restart()
         finally:

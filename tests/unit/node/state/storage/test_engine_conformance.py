@@ -363,10 +363,10 @@ async def test_warming_reads_each_key_and_those_that_follow(engine: Engine) -> N
         seen[key] = value
         return [value] if value else []
 
-    await engine.warm([])
-    await engine.warm(list(rows), further)
+    await engine.prefetch([])
+    await engine.prefetch(list(rows), further)
     assert seen == rows | dict.fromkeys(rows.values())
     seen.clear()
-    await engine.warm(list(rows), further, bytes_max=1)
+    await engine.prefetch(list(rows), further, bytes_max=1)
     assert 0 < len(seen) <= THREADS
     assert dict(engine.scan(b"", b"z", limit=999)) == rows

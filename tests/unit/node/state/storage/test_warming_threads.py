@@ -29,7 +29,7 @@ async def test_reads_overlap():
     """No read ends before all threads are in one."""
     barrier, arrivals = threading.Barrier(THREADS, timeout=20), []
     with closing(PrefetchThreads(lambda _: arrivals.append(barrier.wait()))) as threads:
-        await threads.warm(KEYS, None, 1)
+        await threads.prefetch(KEYS, None, 1)
     assert len(arrivals) == len(KEYS)
 
 
@@ -37,13 +37,13 @@ async def test_reads_overlap():
 async def test_a_short_job_passes_a_long_one(tmp_path, kind):
     """The engine then closes in the middle of the long one, and can be opened again."""
     with closing(open_engine(kind, tmp_path)) as engine:
-        long = asyncio.create_task(engine.warm(KEYS, without_end))
+        long = asyncio.create_task(engine.prefetch(KEYS, without_end))
         await asyncio.sleep(0)
-        await engine.warm([b"k"])
+        await engine.prefetch([b"k"])
         assert not long.done()
     long.cancel()
     with pytest.raises(EngineFailed):
-        await engine.warm([b"k"])
+        await engine.prefetch([b"k"])
     open_engine(kind, tmp_path).close()
 
 
@@ -52,7 +52,7 @@ async def test_nobody_waits_for_a_hung_disk(monkeypatch):
     monkeypatch.setattr(prefetch_threads, "STALL_S_MAX", 0.01)
     has_recovered, ended = threading.Event(), []
     with closing(PrefetchThreads(lambda _: ended.append(has_recovered.wait(20)))) as threads:
-        await threads.warm(KEYS, None, 1)
+        await threads.prefetch(KEYS, None, 1)
         assert not ended
         has_recovered.set()
     assert len(ended) <= THREADS
@@ -63,7 +63,7 @@ async def test_the_failure_of_a_thread_is_that_of_the_engine(tmp_path, monkeypat
     with closing(SqliteEngine(tmp_path)) as engine:
         with monkeypatch.context() as patch:
             patch.setattr(SqliteReader, "get", lambda reader, _: reader.rows("SELECT * FROM lost"))
-            await engine.warm(KEYS)
+            await engine.prefetch(KEYS)
         with pytest.raises(EngineFailed, match="lost"):
             engine.get(b"k")
 
@@ -78,9 +78,9 @@ async def test_the_wal_restarts_between_overlapping_reads(tmp_path, monkeypatch)
 
     monkeypatch.setattr(SqliteReader, "get", slow_get)
     with closing(SqliteEngine(tmp_path)) as engine:
-        long = asyncio.create_task(engine.warm(KEYS, without_end))
+        long = asyncio.create_task(engine.prefetch(KEYS, without_end))
         for key in KEYS[:3]:
-            await engine.warm(KEYS)
+            await engine.prefetch(KEYS)
             engine.write(WriteBatch({key: b"v"}))
             assert engine._file.log.restart_now()
         long.cancel()
