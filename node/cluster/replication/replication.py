@@ -284,7 +284,7 @@ class Replication:
         return self._support
 
     @property
-    def tallies(self) -> UsageCounters:
+    def usage_counters(self) -> UsageCounters:
         return self._applier.usage_counters
 
     @property

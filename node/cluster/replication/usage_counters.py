@@ -94,7 +94,7 @@ class UsageCounters:
     def of(self, group: int, prefix: bytes) -> UsageCounter:
         """The counter of a prefix in a healthy replica of a partition. Call `follow_replicas` after the last await."""
         counter = self._counters[row_key(group, prefix)]
-        assert counter.machine is self._machines[group], "the tally is of rows that have been replaced"
+        assert counter.machine is self._machines[group], "the counter is of rows that have been replaced"
         return counter
 
     def resume(self, saved: Mapping[bytes, SavedUsageCounter | None]) -> None:
@@ -219,14 +219,14 @@ class UsageCounters:
                 self.follow_replicas()
                 self._save(group)
 
-    def _read_slice(self, tally: UsageCounter) -> None:
+    def _read_slice(self, counter: UsageCounter) -> None:
         slice_ = Slice()
-        while not (tally.is_complete or slice_.is_over):
-            self._read_rows(tally)
+        while not (counter.is_complete or slice_.is_over):
+            self._read_rows(counter)
             slice_.spend(WORK_PER_STEP)
 
-    def _read_rows(self, tally: UsageCounter) -> None:
-        rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_READ, bytes_max=BYTES_PER_READ)
-        tally.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
+    def _read_rows(self, counter: UsageCounter) -> None:
+        rows = self._engine.scan(counter.position, counter.end, limit=ROWS_PER_READ, bytes_max=BYTES_PER_READ)
+        counter.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
         is_cut = len(rows) == ROWS_PER_READ or sum([len(stored) for _, stored in rows]) >= BYTES_PER_READ
-        tally.position = rows[-1][0] + b"\x00" if is_cut else tally.end  # just after the last key
+        counter.position = rows[-1][0] + b"\x00" if is_cut else counter.end  # just after the last key

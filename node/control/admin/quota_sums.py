@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QuotaTalliesReply, QuotaTally, Reply, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CountedUsage, Reply, Request, UsageCountersReply
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Quota, Topology
 
 from ...cluster.replication.replication import Replication
@@ -45,10 +45,10 @@ class PrefixCounts:
     used_bytes: dict[int, int] = field(default_factory=dict)
     counted_at: dict[int, float] = field(default_factory=dict)
 
-    def update(self, groups: list[int], tally: QuotaTally, asked_at: float) -> None:
+    def update(self, groups: list[int], counted: CountedUsage, asked_at: float) -> None:
         """Merge one node's counters. An incomplete count never lowers a figure, because the last leader knew more."""
-        used = dict(zip(groups, tally.used_bytes, strict=True))
-        for group in tally.uncounted_groups:
+        used = dict(zip(groups, counted.used_bytes, strict=True))
+        for group in counted.uncounted_groups:
             if group in used:
                 self.used_bytes[group] = max(used.pop(group), self.used_bytes.get(group, 0))
         self.used_bytes.update(used)
@@ -75,7 +75,7 @@ class QuotaSums:
         if topology.quotas != self.quotas:
             self.quotas = topology.quotas
             self._figures = {each.prefix: self._figures.get(each.prefix) or PrefixCounts() for each in self.quotas}
-            self._replication.tallies.set_prefixes(self._figures)
+            self._replication.usage_counters.set_prefixes(self._figures)
             self._round_ended_at = None
             self._have_changed.set()
             self._enforce()
@@ -96,14 +96,14 @@ class QuotaSums:
 
     def serve(self, _request: Request | None = None) -> Reply:
         """The usage counters of the partitions that this node leads."""
-        tallies = self._replication.tallies
-        tallies.follow_replicas()
+        counters = self._replication.usage_counters
+        counters.follow_replicas()
         hosted = self._replication.groups
         # A figure may lag, so it needs no lease.
         groups = [group for group in hosted.group_ids if group != SYSTEM_GROUP and hosted.is_leader(group)]
-        reply = QuotaTalliesReply(groups=groups)
-        for prefix in tallies.prefixes:
-            found = [tallies.of(group, prefix) for group in groups]
+        reply = UsageCountersReply(groups=groups)
+        for prefix in counters.prefixes:
+            found = [counters.of(group, prefix) for group in groups]
             reply.tallies.add(
                 prefix=prefix,
                 used_bytes=[max(0, each.used_bytes) for each in found],  # a row may have been damaged since it was read
@@ -145,13 +145,13 @@ class QuotaSums:
     def _node_ids(self) -> list[str]:
         return [node.id for node in self._store.topology.nodes if node.state is not NodeState.REMOVED]
 
-    def _take(self, reply: QuotaTalliesReply, asked_at: float) -> None:
+    def _take(self, reply: UsageCountersReply, asked_at: float) -> None:
         groups = list(reply.groups)
         if not all(SYSTEM_GROUP < group <= self._store.topology.partitions for group in groups):
             return  # no node sends that (P11)
-        for tally in reply.tallies:
-            if tally.prefix in self._figures and len(tally.used_bytes) == len(groups):
-                self._figures[tally.prefix].update(groups, tally, asked_at)
+        for counted in reply.tallies:
+            if counted.prefix in self._figures and len(counted.used_bytes) == len(groups):
+                self._figures[counted.prefix].update(groups, counted, asked_at)
 
     def _enforce(self) -> None:
         full = [each.quota for each in self.uses() if each.used_bytes >= each.quota.bytes_max]

@@ -42,7 +42,7 @@ async def check(data: bytes) -> None:
                         change = choices.message(peer_pb2.ChangeQuotaRequest)
                         await node.quotas.serve_forwarded(peer_pb2.Request(change_quota=change))
                     case 4:
-                        node.quota_sums._take(choices.message(peer_pb2.QuotaTalliesReply), deadline - 1)
+                        node.quota_sums._take(choices.message(peer_pb2.UsageCountersReply), deadline - 1)
                     case 5:
                         await put(node, choices.octets(), choices.octets())
             await node.quotas.list_quotas(usage_pb2.ListQuotasRequest(), deadline)

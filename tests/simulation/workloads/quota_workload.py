@@ -70,7 +70,7 @@ def check_tallies(simulator: Simulator) -> Iterator[str]:
     for machine in simulator.machines:
         if machine.node is None or not machine.is_ready:
             continue
-        replicas, tallies = machine.node.replication.replica_set, machine.node.replication.tallies
+        replicas, tallies = machine.node.replication.replica_set, machine.node.replication.usage_counters
         tallies.follow_replicas()
         resumed = UsageCounters(replicas.engine, replicas.state_machines)
         resumed.set_prefixes(tallies.prefixes)

@@ -586,7 +586,7 @@ class Reply(_message.Message):
     observe: ObserveReply
     confirm: Confirmation
     usage: UsageReply
-    quota_tallies: QuotaTalliesReply
+    quota_tallies: UsageCountersReply
     change_quota: int
     claims: ClaimsReply
     lookup: LookupReply
@@ -594,7 +594,7 @@ class Reply(_message.Message):
     digest: DigestReply
     purge: PurgeReply
     packed_rows: PackedRows
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., purge: _Optional[_Union[PurgeReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., observe: _Optional[_Union[ObserveReply, _Mapping]] = ..., confirm: _Optional[_Union[Confirmation, str]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[UsageCountersReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaimsReply, _Mapping]] = ..., digest: _Optional[_Union[DigestReply, _Mapping]] = ..., purge: _Optional[_Union[PurgeReply, _Mapping]] = ..., packed_rows: _Optional[_Union[PackedRows, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")
@@ -1674,15 +1674,15 @@ class UsagePage(_message.Message):
     totals: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, group: _Optional[int] = ..., next_key: _Optional[bytes] = ..., prefixes: _Optional[_Iterable[bytes]] = ..., totals: _Optional[_Iterable[int]] = ...) -> None: ...
 
-class QuotaTalliesReply(_message.Message):
+class UsageCountersReply(_message.Message):
     __slots__ = ("groups", "tallies")
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     TALLIES_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
-    tallies: _containers.RepeatedCompositeFieldContainer[QuotaTally]
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., tallies: _Optional[_Iterable[_Union[QuotaTally, _Mapping]]] = ...) -> None: ...
+    tallies: _containers.RepeatedCompositeFieldContainer[CountedUsage]
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., tallies: _Optional[_Iterable[_Union[CountedUsage, _Mapping]]] = ...) -> None: ...
 
-class QuotaTally(_message.Message):
+class CountedUsage(_message.Message):
     __slots__ = ("prefix", "used_bytes", "uncounted_groups")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     USED_BYTES_FIELD_NUMBER: _ClassVar[int]
