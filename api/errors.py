@@ -1,6 +1,6 @@
 """The errors that nodes return and clients raise.
 
-Each error has a `reason`, which programs can rely on. The tables below map it to a gRPC code and an exception class.
+Each error has a `reason`, which applications can rely on. The tables below map it to a gRPC code and an error class.
 See docs/reference/errors.md.
 """
 

@@ -347,7 +347,7 @@ def _check_replicas(replicas: Sequence[str], known: set[str]) -> None:
 
 
 def _check_size(topology: Topology) -> None:
-    """Rejects a topology whose JSON might exceed the maximum. A character of a node's texts takes at most 2 bytes."""
+    """Rejects a topology whose JSON might exceed the maximum. A character of a node's strings takes at most 2 bytes."""
     characters = sum(len(text) for node in topology.nodes for text in astuple(node) if isinstance(text, str))
     replicas = sum(map(len, topology.targets)) + sum(len(holders) + 3 for _, holders in topology.moving)
     # The constants estimate JSON's names, punctuation and numbers. An index of a node takes 4 digits and a comma.

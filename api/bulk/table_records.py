@@ -38,7 +38,7 @@ TOTALS = frozenset({b"total", b"totals", b"grand total", b"sum"})
 MONGODB_IDS = frozenset({"$oid", "$numberInt", "$numberLong"})
 
 NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:[.,][0-9]++)?")
-"""A text with leading zeros is a code, not a number."""
+"""A string with leading zeros is a code, not a number."""
 
 NUMBER_WITH_COMMA = re.compile(
     r"[-+]?(?:[0-9]++|[1-9][0-9]{0,2}(?:[.\s'][0-9]{3})++)(?:,[0-9]++)?(?:[eE][-+]?[0-9]++)?"

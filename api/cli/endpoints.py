@@ -1,6 +1,6 @@
 """Checks the endpoints before a command starts, so that a wrong address is reported within two seconds.
 
-The client itself retries until its deadline, because programs have to survive the restart of a node. See
+The client itself retries until its deadline, because applications have to survive the restart of a node. See
 docs/reference/cli.md.
 """
 

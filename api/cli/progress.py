@@ -20,7 +20,7 @@ PURGE_LINE_INTERVAL_S = 30.0
 
 
 def progress_bar(before: str, *after: str | ProgressColumn) -> Progress:
-    """A bar between texts, which are format strings with the name `task`. It disappears at the end."""
+    """A bar between labels, which are format strings with the name `task`. It disappears at the end."""
     console = Console(stderr=True)
     columns = [TextColumn(each) if isinstance(each, str) else each for each in (before, BarColumn(), *after)]
     return Progress(*columns, console=console, transient=True, disable=not console.is_terminal)

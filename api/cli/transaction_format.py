@@ -135,7 +135,7 @@ def parse_relation(key: bytes, path: str, operator: Operator, text: str) -> Comp
     to_bytes("the path", path)
     check_relation(path, OPERATOR_SIGNS[operator], os.fsencode(text))
     operand = json.loads(text, parse_int=Decimal, parse_float=Decimal)
-    if path and isinstance(operand, Decimal | dict):  # a Decimal would also be compared with a text
+    if path and isinstance(operand, Decimal | dict):  # a Decimal would also be compared with a string
         operand = JsonOperand(text)
     return CompareField(key, path, operator, operand) if path else CompareNumber(key, operator, operand)
 

@@ -14,10 +14,10 @@ from ...core.language.indexes.index_values import CompoundValue, IndexValue, dec
 from ...ring.node import NodeDescriptor
 from ..errors import RingholdError
 
-Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
+Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (the name is public)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""
 
-Key = TypeVar("Key", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
+Key = TypeVar("Key", default=bytes, covariant=True)  # noqa: PLC0105 (the name is public)
 """The type of `Record.key`: bytes, unless a collection has a `key_type`."""
 
 
@@ -48,7 +48,7 @@ class Record(Generic[Value, Key]):
         return {name: list(map(decode_index_value, values)) for name, values in self.indexes.items()}
 
 
-Found = TypeVar("Found", bound=Record[Any] | None, default=Record, covariant=True)  # noqa: PLC0105 (programs see the name)
+Found = TypeVar("Found", bound=Record[Any] | None, default=Record, covariant=True)  # noqa: PLC0105 (the name is public)
 """The type of `Match.record`: `Record`, or None if the query was made with with_records=False."""
 
 

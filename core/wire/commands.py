@@ -42,7 +42,7 @@ COMMAND_NUMBER_BYTES_MAX = 4
 
 
 def request_id_of(text: str) -> bytes:
-    """The id in a text that matches REQUEST_ID_PATTERN.
+    """The id in a string that matches REQUEST_ID_PATTERN.
 
     >>> request_id_of("4a-4B")
     b'JK'

@@ -2,8 +2,8 @@
 
 Most errors say that nothing was applied, which is true of their own attempt. But gRPC shows its caller only the last
 attempt, and an earlier one may have been applied, with its response lost. So if a call is marked as a repetition, its
-error says that, in the message and in the detail EARLIER_ATTEMPT. The code and the reason stay, because programs and
-retry policies act on them. See docs/reference/grpc.md.
+error says that, in the message and in the detail EARLIER_ATTEMPT. The code and the reason stay, because applications
+and retry policies act on them. See docs/reference/grpc.md.
 """
 
 from collections.abc import Iterable

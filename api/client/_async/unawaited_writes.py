@@ -23,7 +23,7 @@ class _NotedWrite(partial[Any]):
 
     def __call__(self, /, *arguments: Any, **options: Any) -> Any:
         write = self.func(*arguments, **options)
-        if isinstance(write, CoroutineType):  # a program may have replaced the method
+        if isinstance(write, CoroutineType):  # an application may have replaced the method
             self.reads.called_writes[write] = arguments[0] if arguments else options.get("key")
         return write
 
@@ -31,7 +31,7 @@ class _NotedWrite(partial[Any]):
 def note_awaited_writes(scope: object, reads: ReadSet) -> None:
     """Wraps the methods of a scope, whose bodies can't notice a call that is never awaited.
 
-    Its class keeps the plain coroutine functions, from which programs derive their mocks.
+    Its class keeps the plain coroutine functions, from which applications derive their mocks.
     """
     plain = copy(scope)  # its own methods would form a cycle, and keep the records until a garbage collection
     for name in AWAITED_WRITES:

@@ -200,7 +200,7 @@ class Diagnostics:
             if field.conversion is None and self._is_new("text order", field.path):
                 # Records without the field are at one end.
                 sample = sample_of([each.record for each in (*matches[:SAMPLE_RECORDS], matches[-1])])
-                if (texts := sample.numeric_texts(field.path)) and not self._may_be_converted(field.path):
+                if (texts := sample.numeric_strings(field.path)) and not self._may_be_converted(field.path):
                     sample = self._sampler.records(self.scope)
                     self._warn(sample.order_mistakes(field.path, texts, "in an order"))
 
@@ -222,9 +222,9 @@ class Diagnostics:
         self.after_result(result.total.count)
         if not result.total.count or not self.is_enabled:
             return
-        from .._core.sample_rules import fields_without_values, ordered_texts
+        from .._core.sample_rules import fields_without_values, ordered_strings
 
-        for path, text in ordered_texts(named, result):
+        for path, text in ordered_strings(named, result):
             if self._is_new("text extreme", path):
                 self._warn((self._sampler.records(self.scope)).order_mistakes(path, [text], "for $min and $max"))
         self._check_names(fields_without_values(named, result))

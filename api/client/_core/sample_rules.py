@@ -175,12 +175,12 @@ class RecordSample:
             remedy = worded(python=f'write Decimal("1.5"), or {operand} in JSON', command=f"write {operand}")
             yield f"numbers are stored as text in {name!r}, and a plain number in a filter matches no string: {remedy}"
 
-    def numeric_texts(self, path: str) -> list[str]:
+    def numeric_strings(self, path: str) -> list[str]:
         return list(filter(is_numeric_text, self._values(names_of(path))))
 
     def order_mistakes(self, path: str, results: list[str], where: str) -> Iterator[str]:
         """Finds numbers that are ordered as strings. Digits of one length, such as postcodes, sort alike either way."""
-        texts = results + self.numeric_texts(path)
+        texts = results + self.numeric_strings(path)
         if not all(each.isdigit() and len(each) == len(texts[0]) for each in texts):
             yield (
                 f'numbers are stored as text in {path!r}, so {where} "9.50" is greater than "19.90": '
@@ -302,7 +302,7 @@ def _why_incomparable(operand: Operand | None, values: Sequence[Any]) -> str | N
     return None
 
 
-def ordered_texts(named: "NamedAggregation", result: "Aggregate") -> Iterator[tuple[str, str]]:
+def ordered_strings(named: "NamedAggregation", result: "Aggregate") -> Iterator[tuple[str, str]]:
     """Yields the path and the value of each minimum or maximum that has compared numbers as strings."""
     for output in named.outputs:
         if output.place is not None and is_numeric_text(result[output.name]):

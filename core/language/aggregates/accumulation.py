@@ -54,7 +54,7 @@ KNOWN_KEYS_BYTES_MAX = 256 * 1_024
 _PLAIN = rb"-?[0-9]{1,18}+(?:\.[0-9]{1,24}+)?+"
 _INTEGERS = re.compile(rb"(?:-?[0-9]{1,18}+,)*+")
 _NUMBERS = re.compile(rb"(?:%b,)*+" % _PLAIN)
-_NUMBERS_OR_THEIR_TEXTS = re.compile(rb'(?:(?:"%b"|%b),)*+' % (_PLAIN, _PLAIN))
+_NUMBERS_OR_THEIR_STRINGS = re.compile(rb'(?:(?:"%b"|%b),)*+' % (_PLAIN, _PLAIN))
 _TIMES_IN_UTC = re.compile(
     rb'(?:"[0-9-]{10}[T ](?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:\.[0-9]{1,9})?+(?:Z|\+00:00)",)*+'
 )
@@ -332,6 +332,6 @@ def _plain_numbers(texts: Sequence[bytes], conversion: Conversion | None) -> Seq
     joined = b",".join(texts) + b","
     if _INTEGERS.fullmatch(joined):
         return list(map(int, texts))
-    if (_NUMBERS_OR_THEIR_TEXTS if conversion else _NUMBERS).fullmatch(joined):
+    if (_NUMBERS_OR_THEIR_STRINGS if conversion else _NUMBERS).fullmatch(joined):
         return list(map(Decimal, joined[:-1].replace(b'"', b"").decode().split(",")))
     return None

@@ -116,7 +116,7 @@ class Report:
 
 
 def report_of(aggregate: Aggregate) -> Report:
-    return aggregate._report  # noqa: SLF001 - it is no part of what programs may use
+    return aggregate._report  # noqa: SLF001 - it is no part of what applications may use
 
 
 def _value_of(output: Output, totals: Totals) -> Any:

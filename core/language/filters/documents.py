@@ -55,7 +55,7 @@ class FieldReader:
         if len(value) > PIECE_BYTES or (len(value) > DEPTH_MAX and is_too_deep(value)):
             return None
         try:
-            # The decoder does not check the encoding of texts that it skips.
+            # The decoder does not check the encoding of strings that it skips.
             return self._decode(value if value.isascii() else value.decode())  # type: ignore[return-value]
         except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError):
             return None

@@ -120,7 +120,7 @@ def folded(text: str) -> str:
 
 
 class StartFinder:
-    """Passes over a text once for each of the strings with which a match can start."""
+    """Passes over a string once for each of the prefixes with which a match can start."""
 
     def __init__(self, text: str, starts: list[str]) -> None:
         self._text = text
@@ -302,7 +302,7 @@ class Automaton:
         self._starts = sorted(map(folded, starts) if positions.is_caseless else starts)
 
     def for_length(self, length: int) -> "Automaton":
-        """The automaton for a text of this length. A search that may be refused gets a new one, to be repeatable."""
+        """The automaton for a string of this length. A search that may be refused gets a new one, to be repeatable."""
         if self._size * min(length, _WIDTHS_PER_PIECE * self._shape.width) <= UNLIMITED_SEARCH_MAX:
             return self
         return Automaton(positions=self._positions, shape=self._shape, work_type=LimitedWork)
@@ -335,7 +335,7 @@ class Automaton:
         return state is _FOUND
 
     def _start_finder(self, text: str) -> Sliced[StartFinder | None]:
-        """Creates the finder of starts for a text. None if folding its case would change the offsets."""
+        """Creates the finder of starts for a string. None if folding its case would change the offsets."""
         if not self._positions.is_caseless:
             return StartFinder(text, self._starts)
         pieces = []

@@ -74,7 +74,7 @@ class Pattern:
         return (yield from slot.automaton.for_length(len(text)).search(text))
 
     def _lacks_literals(self, text: str) -> bool:
-        """Rejects most texts with a substring search, which is far quicker than the automaton."""
+        """Rejects most strings with a substring search, which is far quicker than the automaton."""
         if not self.required_lower or any(map(text.__contains__, VARIANTS_OF_ASCII)):
             return self.required not in text
         return self.required_lower.encode() not in text.encode(errors="surrogatepass").lower()

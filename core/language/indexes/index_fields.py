@@ -218,7 +218,7 @@ def _split(pattern: re.Pattern[str], text: str) -> tuple[str, str]:
 
 
 def _split_json(text: str) -> tuple[str, str]:
-    """The JSON at the start of a text, and the rest. A default is read like a masked record, so it has no U+0000."""
+    """The JSON at the start of a string, and the rest. A default is read like a masked record, so it has no U+0000."""
     problem = 'a default is JSON on one line and without \\u0000, such as 0, false or "new" with its quotes'
     try:
         _, end = json.JSONDecoder(parse_int=str).raw_decode(text)

@@ -40,7 +40,7 @@ def check_order_of_times(
 
 
 def _times_out_of_order(first: bytes, second: bytes) -> tuple[str, str] | None:
-    """The two times that decide between neighbors, if their texts have the opposite order. Any direction will do."""
+    """The two times that decide between neighbors, if their strings have the opposite order. Any direction will do."""
     for found in _TIME.finditer(first):
         other = _TIME.match(second, found.start())
         if other is None or first[: found.start()] != second[: found.start()]:

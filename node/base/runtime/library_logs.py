@@ -20,7 +20,7 @@ from .log_limit import LogRateLimit
 
 LIBRARIES = ("aiohttp", "asyncio", "grpc", "opentelemetry")
 TEXT_MAX = 160
-"""Characters that are logged of a text that came from another machine."""
+"""Characters that are logged of a string that came from another machine."""
 
 KIND_LENGTH = 30
 """Characters at the start of a message that identify its kind. The rest may contain names or addresses."""

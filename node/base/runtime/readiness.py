@@ -1,4 +1,4 @@
-"""Why a node that has started is not ready. `/health/ready` returns these texts."""
+"""Why a node that has started is not ready. `/health/ready` returns these strings."""
 
 DISK_IS_STALLED = "its disk is stalled"
 IS_CUT_OFF = "it has no connection to a majority of any partition's replicas"

@@ -33,8 +33,8 @@ class Brake:
         self._write_loop = write_loop
         self._clock = clock
         self._lead = 0.0  # the chunks that writers have added beyond their share
-        self._lead_at_extra_cycle = inf
-        """The next extra cycle waits until the stream has made up for the last, or they alone might outrun it."""
+        self._lead_at_extra_commit = inf
+        """An extra group commit waits until the stream has made up for the last, or they alone might outrun it."""
         self._was_urgent = False
         """Whether the last chunk was urgent. Writers never wait for a transfer that waits for its rate limit."""
         self._has_sent = False
@@ -76,8 +76,8 @@ class Brake:
 
     def _time_out(self) -> None:
         if self._has_sent:
-            if self._lead <= self._lead_at_extra_cycle:
-                self._lead_at_extra_cycle = self._lead
+            if self._lead <= self._lead_at_extra_commit:
+                self._lead_at_extra_commit = self._lead
                 self._write_loop.store_once(self._group)
             self._start_timer()
         else:  # the stream stands still, and what is written meanwhile is no fault of the writers
@@ -88,6 +88,6 @@ class Brake:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
-            self._lead_at_extra_cycle = inf
+            self._lead_at_extra_commit = inf
             self._released_at = self._clock.now()
             self._write_loop.resume(self._group)

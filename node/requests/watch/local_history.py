@@ -30,7 +30,7 @@ KEEP_TIMEOUT_S = 0.5
 """How long a request waits for the command that keeps the history."""
 
 CHECK_INTERVAL_S = 0.025
-"""The pause of a waiting request after entries that do not concern it, so that it does not wake for each cycle."""
+"""The pause of a waiting request after entries that do not concern it, so that not every group commit wakes it."""
 
 SHRINK_AFTER_MS = 1_000
 """A watched group logs a command this often while its history is larger than it may be."""

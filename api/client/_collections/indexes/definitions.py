@@ -184,7 +184,7 @@ class ModelIndexField:
 
     def exact_value(self, given: Any) -> Any:
         """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes."""
-        # Such texts have another order than their values, so the bounds of a range get only `_index_value`.
+        # Such strings have another order than their values, so the bounds of a range get only `_index_value`.
         value = self._index_value(given)
         if value is None or isinstance(value, INDEXED_AS_THEY_ARE) or hasattr(value, "get_secret_value"):
             return value

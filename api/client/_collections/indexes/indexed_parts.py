@@ -18,7 +18,7 @@ NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", 
 
 
 class IndexedPaths(NamedTuple):
-    """The fields of an index with the names of a model, and the stored texts that its filter may have."""
+    """The fields of an index with the names of a model, and the stored strings that its filter may have."""
 
     fields: Sequence[str]
     filters: Sequence[str]

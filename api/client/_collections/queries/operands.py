@@ -263,7 +263,7 @@ def _usual_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool) -> Any
 
 def _number_operand(field: FieldDescriptor, value: float | Decimal) -> Any:
     number = Decimal(float.__repr__(value)) if isinstance(value, float) else Decimal(value)
-    return {"$numberDecimal": str(number)} if field.has_number_texts or not number.is_finite() else number
+    return {"$numberDecimal": str(number)} if field.has_number_strings or not number.is_finite() else number
 
 
 def _object_operand(field: FieldDescriptor, value: Any, *, is_bound: bool) -> Any:

@@ -167,8 +167,8 @@ def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
     except InvalidRequest as error:
         raise InvalidRequest(Reason.QUERY_INVALID, f"in the order, {error.message}") from None
     if not options:
-        has_texts = field.has_number_texts and all(map(is_number, field.kinds))
-        read = replace(read, conversion=Conversion.NUMBER if has_texts else field.order_conversion)
+        has_strings = field.has_number_strings and all(map(is_number, field.kinds))
+        read = replace(read, conversion=Conversion.NUMBER if has_strings else field.order_conversion)
     if read.conversion is Conversion.DATETIME and read.zone is None:  # any zone keeps times without one in order
         read = read.with_zone(field.zone or "UTC")
     if read.has_substitutes:

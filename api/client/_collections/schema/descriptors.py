@@ -213,7 +213,7 @@ class FieldDescriptor:
             self._enter_computed(model, named)
         self.is_untyped = not self.kinds or Any in self.kinds
         is_numeric = bool(self.kinds) and all(map(is_number, self.kinds))
-        self.has_number_texts = Decimal in self.classes or (is_numeric and reads_numbers_from_text(self._fields))
+        self.has_number_strings = Decimal in self.classes or (is_numeric and reads_numbers_from_text(self._fields))
         has_timestamps = getattr(self.within, "model_config", {}).get("ser_json_temporal", "iso8601") != "iso8601"
         self.has_timestamps = has_timestamps and any(issubclass(each, date) for each in self.classes)
         declared = getattr(model, "__indexes__", ())
@@ -372,7 +372,7 @@ class FieldDescriptor:
         return by_kind.get(kind)
 
     def _all_numbers(self) -> Written:
-        return {"$gte": {"$numberDecimal": "-Infinity"} if self.has_number_texts else Decimal("-1e400")}
+        return {"$gte": {"$numberDecimal": "-Infinity"} if self.has_number_strings else Decimal("-1e400")}
 
     def _has_one_shape(self) -> bool:
         """Whether the path is unambiguous. The nodes can't tell union members apart, nor positions from names."""

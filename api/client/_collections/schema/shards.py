@@ -3,7 +3,8 @@
 With a shard key a record is stored under `PREFIX{TAG}/KEY`, where the tag follows from the field alone. A query may
 then ask only the partition of the tag (P19), because of three rules:
 
-* Values that are equal to an index have one tag, and others do not. So only types with one text for a value are taken.
+* Values that are equal to an index have one tag, and others do not. So only types with one string for a value are
+  taken.
 * No write of the collection stores a record under another tag than its own. A read of such a record is an error.
 * Indexes cover only the keys that begin with `PREFIX{`, so no route finds a record without a tag.
 """
