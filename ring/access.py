@@ -33,8 +33,8 @@ SINGLY_ENDED_SESSIONS_MAX = 4_096
 """The ended sessions of all tokens together, without the first id of each. An id takes 27 bytes."""
 BEFORE_ALL_SESSIONS = bytes(SESSION_ID_BYTES)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
-UNKNOWN_RIGHT_PREFIX = "unknown-"
-NUMBERED_RIGHT = re.compile(UNKNOWN_RIGHT_PREFIX + "([1-9][0-9]{0,8})")
+UNKNOWN_PERMISSION_PREFIX = "unknown-"
+NUMBERED_PERMISSION = re.compile(UNKNOWN_PERMISSION_PREFIX + "([1-9][0-9]{0,8})")
 
 
 class InvalidAccessRules(ValueError):
@@ -70,16 +70,16 @@ class Right(StrEnum):
     @classmethod
     def _missing_(cls, value: object) -> "Right | None":
         """Resolves "unknown-N". A known number gives its member, so backups of earlier releases are read correctly."""
-        if not isinstance(value, str) or (numbered := NUMBERED_RIGHT.fullmatch(value)) is None:
+        if not isinstance(value, str) or (numbered := NUMBERED_PERMISSION.fullmatch(value)) is None:
             return None
-        if known := RIGHT_NAMES.get(int(numbered[1])):
+        if known := PERMISSION_NAMES.get(int(numbered[1])):
             return known
-        right = str.__new__(cls, value)
-        right._name_, right._value_ = f"UNKNOWN_{numbered[1]}", value
-        return right
+        permission = str.__new__(cls, value)
+        permission._name_, permission._value_ = f"UNKNOWN_{numbered[1]}", value
+        return permission
 
 
-RIGHT_NAMES = {
+PERMISSION_NAMES = {
     1: Right.READ,
     2: Right.WRITE,
     3: Right.QUERY,
@@ -93,8 +93,8 @@ RIGHT_NAMES = {
     11: Right.QUOTA,
 }
 """The permissions by their numbers in auth.proto."""
-KNOWN_RIGHTS = frozenset(Right)
-SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
+KNOWN_PERMISSIONS = frozenset(Right)
+SCOPED_PERMISSIONS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +105,7 @@ class Grant:
     prefix: bytes = b""
 
     def __post_init__(self) -> None:
-        if self.prefix and self.right not in SCOPED_RIGHTS and self.right in KNOWN_RIGHTS:
+        if self.prefix and self.right not in SCOPED_PERMISSIONS and self.right in KNOWN_PERMISSIONS:
             raise InvalidAccessRules(f"the permission {self.right} takes no prefix")
         if len(self.prefix) > SCOPE_BYTES_MAX:
             raise InvalidAccessRules(f"a prefix has at most {SCOPE_BYTES_MAX} bytes, not {len(self.prefix)}")
@@ -244,14 +244,14 @@ class Permissions:
     written_bytes_per_s_max: int = 0
     reserved_names: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
 
-    def allows(self, right: Right, subject: bytes = b"") -> bool:
+    def allows(self, permission: Right, subject: bytes = b"") -> bool:
         """Whether the user has a permission for `subject`: a key, or the name of an index.
 
         >>> orders = Permissions("shop", {Right.READ: (b"orders/",), Right.WRITE: ()})
         >>> orders.allows(Right.READ, b"orders/7"), orders.allows(Right.WRITE, b"orders/7")
         (True, False)
         """
-        return subject.startswith(self.prefixes[right])
+        return subject.startswith(self.prefixes[permission])
 
     def would_take_name(self, name: bytes, key: bytes) -> bool:
         """Whether an explicit entry of a record would use a name of other users, who can't even remove the entry.
@@ -259,8 +259,8 @@ class Permissions:
         Permission to query all names gives the user none of them. One who may write all keys of a name's holders
         could harm them anyway, so nothing is reserved against it.
 
-        >>> rights = {Right.QUERY: (b"",), Right.INDEX: (), Right.WRITE: (b"a/", b"b/1")}
-        >>> user = Permissions("a", rights, reserved_names={b"b_": (b"b/",)})
+        >>> prefixes = {Right.QUERY: (b"",), Right.INDEX: (), Right.WRITE: (b"a/", b"b/1")}
+        >>> user = Permissions("a", prefixes, reserved_names={b"b_": (b"b/",)})
         >>> user.would_take_name(b"b_email", b"a/1"), user.would_take_name(b"b_email", b"b/1")
         (True, False)
         """
@@ -425,11 +425,12 @@ class PermissionsByUser(Mapping[str, Permissions]):
 
 
 def permissions_of(user: str, grants: Iterable[Grant]) -> Permissions:
-    prefixes: dict[Right, list[bytes]] = {right: [] for right in Right}
+    prefixes: dict[Right, list[bytes]] = {permission: [] for permission in Right}
     for grant in grants:
-        for right in Right if grant.right is Right.ADMIN else (grant.right,):
-            prefixes.setdefault(right, []).append(grant.prefix)  # a client can have a permission of a later release
-    return Permissions(user, {right: tuple(some) for right, some in prefixes.items()})
+        for permission in Right if grant.right is Right.ADMIN else (grant.right,):
+            # a client can have a permission of a later release
+            prefixes.setdefault(permission, []).append(grant.prefix)
+    return Permissions(user, {permission: tuple(some) for permission, some in prefixes.items()})
 
 
 def _check_ordered(what: str, items: Sequence[Any], key: Callable[[Any], Any]) -> None:

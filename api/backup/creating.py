@@ -156,7 +156,7 @@ def create_backup(
         events.note(f"warning: making a full backup: {error}")
         try:
             destination.backup(saved.inventory.manifest.id).remove()
-        except DestinationFailed as failure:  # making backups needs no right to delete
+        except DestinationFailed as failure:  # making backups needs no permission to delete
             events.note(f"the unfinished incremental backup stays until it is pruned: {failure}")
         return create_backup(client, destination, dataclasses.replace(options, incremental=False, resume=False), events)
     except RingholdError as error:

@@ -35,7 +35,7 @@ class Pin:
             for backup in self._backups:
                 backup.pin(self._owner)
                 self._is_held = True
-        except DestinationFailed as error:  # a restore needs neither room nor the right to write
+        except DestinationFailed as error:  # a restore needs neither room nor the permission to write
             self.failure = str(error)
 
     def release(self) -> None:

@@ -49,9 +49,9 @@ def tokens_view(access: "AccessList") -> OutputView:
 
 
 def identity_view(identity: "AuthenticatedUser") -> OutputView:
-    rights = " ".join(grant_texts(identity.grants)) or "none"
+    permissions = " ".join(grant_texts(identity.grants)) or "none"
     text = (
-        f"user {identity.user}, permissions: {rights}"
+        f"user {identity.user}, permissions: {permissions}"
         if identity.user
         else "The cluster has no users, and this node trusts you: everything is allowed."
     )
@@ -60,7 +60,7 @@ def identity_view(identity: "AuthenticatedUser") -> OutputView:
     return OutputView(
         table=lambda: styled(text),
         json=lambda: asdict(identity),
-        plain=lambda: tab_separated([[identity.user or "-", rights]]),
+        plain=lambda: tab_separated([[identity.user or "-", permissions]]),
     )
 
 

@@ -34,7 +34,7 @@ def parse_grants(text: str) -> list[Grant]:
 
 def why_no_prefix(prefix: str) -> str:
     """The advice for a prefix that is meant as a list or a pattern, and so would match none of its keys. Else empty."""
-    rights = "|".join(map(re.escape, Right))
-    if re.search(rf"[,;]\s*$|[/:][,;]|[,;\s](?:{rights})(?:[:,\s]|$)", prefix):
+    permissions = "|".join(map(re.escape, Right))
+    if re.search(rf"[,;]\s*$|[/:][,;]|[,;\s](?:{permissions})(?:[:,\s]|$)", prefix):
         return GRANTS_NOTATION
     return "a prefix is not a pattern, so omit the wildcard at its end" if prefix.endswith(WILDCARD_ENDS) else ""

@@ -5,9 +5,9 @@ from typing import Any
 
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...ring.access import (
-    KNOWN_RIGHTS,
-    RIGHT_NAMES,
-    UNKNOWN_RIGHT_PREFIX,
+    KNOWN_PERMISSIONS,
+    PERMISSION_NAMES,
+    UNKNOWN_PERMISSION_PREFIX,
     AccessOperation,
     AccessRules,
     DeleteAllUsers,
@@ -24,7 +24,7 @@ from ...ring.access import (
 )
 from .changes import OPERATIONS_MAX, change_invalid
 
-RIGHT_NUMBERS: Mapping[Right, Any] = {right: number for number, right in RIGHT_NAMES.items()}
+PERMISSION_NUMBERS: Mapping[Right, Any] = {right: number for number, right in PERMISSION_NAMES.items()}
 
 
 def operation_of(message: auth_pb2.AccessOperation) -> AccessOperation:
@@ -82,7 +82,7 @@ def operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation
     """Converts a request's operations for a node, which refuses permissions it can't enforce. Raises InvalidRequest."""
     operations = carried_operations_of(request)
     for grant in (grant for each in operations if isinstance(each, Role) for grant in each.grants):
-        if grant.right not in KNOWN_RIGHTS:
+        if grant.right not in KNOWN_PERMISSIONS:
             raise change_invalid(f"this version does not know the permission {number_of(grant.right)}")
     return operations
 
@@ -133,15 +133,15 @@ def grant_messages(grants: Iterable[Grant]) -> list[auth_pb2.Grant]:
 
 def grants_of(messages: Iterable[auth_pb2.Grant]) -> tuple[Grant, ...]:
     """Converts messages to grants. Raises InvalidAccessRules for a number that is a permission in no release."""
-    return tuple(Grant(right_of(message.right), message.prefix) for message in messages)
+    return tuple(Grant(permission_of(message.right), message.prefix) for message in messages)
 
 
-def right_of(number: int) -> Right:
+def permission_of(number: int) -> Right:
     try:
-        return RIGHT_NAMES.get(number) or Right(f"{UNKNOWN_RIGHT_PREFIX}{number}")
+        return PERMISSION_NAMES.get(number) or Right(f"{UNKNOWN_PERMISSION_PREFIX}{number}")
     except ValueError:
         raise InvalidAccessRules(f"this version does not know the permission {number}") from None
 
 
-def number_of(right: Right) -> Any:
-    return RIGHT_NUMBERS.get(right) or int(right.removeprefix(UNKNOWN_RIGHT_PREFIX))
+def number_of(permission: Right) -> Any:
+    return PERMISSION_NUMBERS.get(permission) or int(permission.removeprefix(UNKNOWN_PERMISSION_PREFIX))

@@ -120,7 +120,7 @@ class AccessCommands:
 
         def change(before: Topology) -> Topology:
             after = changes.change_access(before, operations)
-            # `after is before` if nothing differs. That may be the retry of a change that revoked its author's rights.
+            # `after is before` if nothing differs. That may retry a change that revoked its author's permissions.
             if after is not before and not (author is not None and is_sign_out(operations, author)):
                 check_author(author, Right.ADMIN, before.access)
             return after

@@ -42,14 +42,14 @@ class AccessPolicy:
     """While there are no users anybody could become the administrator, so only the node's machine is served."""
 
 
-def require(permissions: Permissions, right: Right, subject: bytes = b"") -> None:
+def require(permissions: Permissions, permission: Right, subject: bytes = b"") -> None:
     """Raises AccessDenied if the user does not have the permission for a key or the name of an index."""
-    if not permissions.allows(right, subject):
+    if not permissions.allows(permission, subject):
         what = f" {format_key(subject)}" if subject else ""
         raise error_for(
             Reason.PERMISSION_DENIED,
-            f"user {permissions.user} does not have the permission {right}{what}",
-            {"right": right},
+            f"user {permissions.user} does not have the permission {permission}{what}",
+            {"right": permission},
         )
 
 
@@ -57,37 +57,37 @@ def anybody(_permissions: Permissions, _request: object) -> None:
     """The check that every user passes."""
 
 
-def needs(right: Right) -> Check:
+def needs(permission: Right) -> Check:
     """The check of a method that concerns the whole cluster."""
-    return lambda permissions, _: require(permissions, right)
+    return lambda permissions, _: require(permissions, permission)
 
 
-def needs_for_key(*rights: Right) -> Check:
+def needs_for_key(*needed: Right) -> Check:
     """The check of a method whose request has a key."""
 
     def check(permissions: Permissions, request: Any) -> None:
-        for right in rights:
-            require(permissions, right, request.key)
+        for permission in needed:
+            require(permissions, permission, request.key)
 
     return check
 
 
-def needs_for_range(*rights: Right) -> Check:
+def needs_for_range(*needed: Right) -> Check:
     """The check of a method whose request selects keys. For each permission, one prefix must include them all."""
 
     def check(permissions: Permissions, request: RangeRequest) -> None:
         selected = selected_keys(request)
-        for right in rights:
-            if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[right]):
-                message = f"user {permissions.user} does not have the permission {right} for all selected keys"
-                raise error_for(Reason.PERMISSION_DENIED, message, {"right": right})
+        for permission in needed:
+            if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[permission]):
+                message = f"user {permissions.user} does not have the permission {permission} for all selected keys"
+                raise error_for(Reason.PERMISSION_DENIED, message, {"right": permission})
 
     return check
 
 
-def needs_for_criteria(*rights: Right) -> Check:
+def needs_for_criteria(*needed: Right) -> Check:
     """The check of a method whose request has `criteria`. The planner uses only indexes that the user may query."""
-    check = needs_for_range(*rights)
+    check = needs_for_range(*needed)
     return lambda permissions, request: check(permissions, kv_pb2.ScanRequest(prefix=request.criteria.prefix))
 
 
@@ -199,9 +199,9 @@ def denial_of(
     return None
 
 
-def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[Any]) -> None:
+def keep_allowed(permissions: Permissions, permission: Right, items: MutableSequence[Any]) -> None:
     """Remove the items of a response for whose keys the user does not have the permission."""
-    allowed = [item for item in items if permissions.allows(right, item.key)]
+    allowed = [item for item in items if permissions.allows(permission, item.key)]
     if len(allowed) < len(items):
         del items[:]
         items.extend(allowed)

@@ -203,7 +203,7 @@ def documented_rights(command, minio, bucket):
 
 
 def test_the_documented_permissions_are_enough(minio, bucket, run, succeed):
-    """`create` needs no right to delete, not even to give an increment up. A lost manifest is still noticed."""
+    """`create` needs no permission to delete, not even to give an increment up. A lost manifest is still noticed."""
     store = open_store(bucket)
     with documented_rights("create", minio, bucket):
         succeed("create")
