@@ -215,7 +215,7 @@ def begin_backup(
     cluster_id = client.admin.topology().cluster_id
     last_point = next(newest_points(destination), None)
     asked_ms = now_ms()
-    begun = instant_for(client, options, note)
+    begun = snapshot_for(client, options, note)
     begun_ms = now_ms()
     try:
         if options.begins_journal and is_of_standby(begun):
@@ -273,7 +273,7 @@ def point_before(destination: BackupDestination, earlier: PointFile | None, tag:
     return point.name if point else None
 
 
-def instant_for(client: Client, options: BackupOptions, note: Callable[[str], object]) -> BeginInstantResponse:
+def snapshot_for(client: Client, options: BackupOptions, note: Callable[[str], object]) -> BeginInstantResponse:
     if options.begins_journal:
         return begin_snapshot(client, begins_journal=True)
     try:
@@ -383,7 +383,7 @@ class BackupWriter:
         self._saved = saved
         self._workers = workers
         self._events = events
-        self._instant = LeasedSnapshot(client, saved.instant)
+        self._snapshot = LeasedSnapshot(client, saved.instant)
         self._files: BackupFiles = destination.backup(saved.inventory.manifest.id)
         self._parent: BackupChain | None = None
         self._read = [each.records for each in saved.positions]
@@ -399,18 +399,18 @@ class BackupWriter:
                 self._parent = BackupChain(self._destination, self._destination.backup(parent_id))
             self._workers.run(self._write_segment, segments, self._tick)
         except (BackupDamaged, FileInArchive) as error:
-            self._instant.end()
+            self._snapshot.end()
             raise ParentUnreadable(error) from error
         except (RingholdError, KeyboardInterrupt):
             self._files.write_document(PROGRESS, self._saved)
             raise
         manifest = self._finish()
-        self._instant.end()
+        self._snapshot.end()
         return manifest
 
     def _tick(self) -> None:
         self._events.progress("backing up", sum(self._read), self._saved.records_estimate)
-        self._instant.keep()
+        self._snapshot.keep()
         if time.monotonic() >= self._save_at:
             self._files.write_document(PROGRESS, self._saved)
             self._save_at = time.monotonic() + SAVE_INTERVAL_S
@@ -434,7 +434,7 @@ class BackupWriter:
         positions[segment] = replace(last, records=self._read[segment], last_key=b"", is_done=True)
 
     def _records(self, segment: int, after: bytes) -> Iterator[ArchivedRecord]:
-        for page in self._instant.pages(segment, after):
+        for page in self._snapshot.pages(segment, after):
             self._workers.pace(page.ByteSize())
             for record in records_in_page(page):
                 yield record
@@ -456,7 +456,7 @@ class BackupWriter:
         # A prune may have taken this backup for abandoned, or have run before it could know its parent.
         is_whole = size == sum(each.size for each in self._files.stored() if each.name.endswith(CHUNK_SUFFIX))
         if not is_whole or (self._parent and not all(link.files.manifest() for link in self._parent.links)):
-            self._instant.end()
+            self._snapshot.end()
             raise BackupDamaged(f"files that backup {manifest.id} needs were removed while it ran: start another one")
         self._files.write_document(INVENTORY, replace(inventory, manifest=manifest, segments=segments))
         self._files.write_document(MANIFEST, manifest)

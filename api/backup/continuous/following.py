@@ -358,7 +358,7 @@ class Archiver:
             except BackupStopped as stopped:
                 if stopped.error.reason != Reason.INSTANT_LOST:
                     raise stopped.error from stopped  # `Retrier` repeats it if the fault may pass
-                # A scheduled `create --resume` may have finished the backup, and ended its instant.
+                # A scheduled `create --resume` may have finished the backup, and ended its snapshot.
                 finished = self._destination.backups()[-1].manifest()
                 if finished is None:
                     raise
@@ -439,7 +439,7 @@ class Archiver:
 
     def _time_of(self, taken: BeginInstantResponse, stored: StoredSnapshot) -> int:
         earliest_ms = self._reading.earliest_at(monotonic_ms())  # first, so that a delay here looks like no step
-        clock_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
+        clock_ms = now_ms()  # after the snapshot, so that `--at` never gives a write that began after its time
         by_log_time_ms = [each.time_at(taken) for each in self._inherited]
         created_ms = time_of_point(clock_ms, [stored.created_ms + 1, earliest_ms, *by_log_time_ms])
         self._inherited.clear()

@@ -1,4 +1,4 @@
-"""Cleans up after backups: leaders end consistent snapshots (*instants*) and journals whose lease is over.
+"""Cleans up after backups: leaders end consistent snapshots and journals whose lease is over.
 
 A *sweep* is the command that ends them and deletes their rows.
 """
@@ -31,7 +31,7 @@ ABANDONED_AFTER_S = 90.0
 """A lease that is not renewed for this long counts as abandoned. Ringhold's clients renew it every 30 s."""
 
 
-class InstantSweeper:
+class ConsistentSnapshotSweeper:
     """Proposes the sweeps for the groups that this node leads, and notices abandoned consistent snapshots."""
 
     def __init__(self, *, replica_set: ReplicaSet, proposals: Proposals, support: Support) -> None:
@@ -41,14 +41,14 @@ class InstantSweeper:
         self._due_at = -inf
         self._sweeping: set[int] = set()
         self._lease_seen_at: dict[tuple[int, bytes, int], float] = {}
-        """When this node first saw each (group, instant, end of its lease). The state has no time of the renewal."""
+        """When this node first saw each (group, snapshot id, end of its lease). The state has no time of renewal."""
         self._abandoned: list[tuple[int, bytes, int]] = []
-        """(group, instant, milliseconds left of its lease), as of the last tick."""
+        """(group, snapshot id, milliseconds left of its lease), as of the last tick."""
 
     def abandoned(self, groups: Container[int]) -> list[AbandonedInstant]:
         """The consistent snapshots of these groups whose readers seem to be gone."""
-        left_ms = {instant: left for group, instant, left in self._abandoned if group in groups}
-        return [AbandonedInstant(id=instant, lease_left_ms=left) for instant, left in left_ms.items()]
+        left_ms = {snapshot: left for group, snapshot, left in self._abandoned if group in groups}
+        return [AbandonedInstant(id=snapshot, lease_left_ms=left) for snapshot, left in left_ms.items()]
 
     @property
     def is_sweeping(self) -> bool:
@@ -68,12 +68,12 @@ class InstantSweeper:
                 continue
             replica = self._replica_set.replicas[group]
             log_time_ms = replica.log_time_ms(now)
-            for instant in machine.state.instants:
-                lease = (group, instant.id, instant.until_ms)
+            for snapshot in machine.state.instants:
+                lease = (group, snapshot.id, snapshot.until_ms)
                 self._lease_seen_at[lease] = seen_before.get(lease, now)
-                if not instant.has_ended and now - self._lease_seen_at[lease] >= ABANDONED_AFTER_S:
-                    self._abandoned.append((group, instant.id, max(0, instant.until_ms - log_time_ms)))
-            kept = (machine.instants, machine.journals)
+                if not snapshot.has_ended and now - self._lease_seen_at[lease] >= ABANDONED_AFTER_S:
+                    self._abandoned.append((group, snapshot.id, max(0, snapshot.until_ms - log_time_ms)))
+            kept = (machine.consistent_snapshots, machine.journals)
             if replica.is_leader and any(each.needs_sweep(log_time_ms, is_disk_full=is_disk_full) for each in kept):
                 self._due_at = now
                 if len(self._sweeping) < SWEEPS_MAX and group not in self._sweeping:

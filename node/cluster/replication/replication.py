@@ -30,7 +30,7 @@ from ...state.storage.engine import Engine
 from .applier import Applier, ApplierConfig, EntryObserver
 from .client_activity import ClientActivity
 from .command_latency import CommandLatency
-from .consistent_snapshot_sweeper import InstantSweeper
+from .consistent_snapshot_sweeper import ConsistentSnapshotSweeper
 from .disk_health import DiskHealth
 from .events import (
     ApplyingFailed,
@@ -225,7 +225,9 @@ class Replication:
             write_loop=write_loop,
             limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
-        self.instant_sweeper = InstantSweeper(replica_set=replica_set, proposals=self.proposals, support=support)
+        self.snapshot_sweeper = ConsistentSnapshotSweeper(
+            replica_set=replica_set, proposals=self.proposals, support=support
+        )
         self.history_sweeper = HistorySweeper(replica_set=replica_set, proposals=self.proposals)
         self.log_clocks = LogClocks(replica_set=replica_set, support=support, write_loop=write_loop)
         heartbeats = Heartbeats(support, self._replicas.values)
@@ -338,7 +340,7 @@ class Replication:
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
             self.log_clocks.tick(now)
-            self.instant_sweeper.tick(now)
+            self.snapshot_sweeper.tick(now)
             self.history_sweeper.tick(now, self.admission.pending_commands)
             self._outcome_sweeper.tick(now, self.admission.pending_commands)
             self._tick_transactions(now)
@@ -413,7 +415,7 @@ class Replication:
             and not self.admission.has_old_commands(now)
             and not self._support.has_write_queue
             and not self.proposals.lock_queues.by_group
-            and not self.instant_sweeper.is_sweeping
+            and not self.snapshot_sweeper.is_sweeping
             and not self._outcome_sweeper.has_backlog
             and not self.history_sweeper.has_backlog
             and self._look_at_logs_at > -inf  # no log waits to be compacted

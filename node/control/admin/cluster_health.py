@@ -590,10 +590,10 @@ def mode_problems(report: ClusterReport) -> Iterator[Problem]:
 
 def abandoned_snapshot_problems(report: ClusterReport) -> Iterator[Problem]:
     """Abandoned consistent snapshots. The cluster stays healthy, because they only take space, and expire."""
-    instants = [instant for each in report.descriptions.values() for instant in each.abandoned_instants]
-    if instants:
-        have = count_text(len({each.id for each in instants}), "backup or export has", "backups or exports have")
-        left_s = max(each.lease_left_ms for each in instants) // 1000 + 1
+    snapshots = [snapshot for each in report.descriptions.values() for snapshot in each.abandoned_instants]
+    if snapshots:
+        have = count_text(len({each.id for each in snapshots}), "backup or export has", "backups or exports have")
+        left_s = max(each.lease_left_ms for each in snapshots) // 1000 + 1
         yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned a snapshot, which takes space for up to {left_s} s more"
 
 

@@ -27,8 +27,8 @@ from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 from ...cluster.peers.exchange import RequestLost
 from ...context import NodeContext
 from ...requests.router.failures import PEER_ERRORS
-from ...state.statemachine.backup_commands import INSTANT_BYTES
-from ...state.statemachine.consistent_snapshots import INSTANTS_MAX
+from ...state.statemachine.backup_commands import SNAPSHOT_ID_BYTES
+from ...state.statemachine.consistent_snapshots import KEPT_SNAPSHOTS_MAX
 from ...state.statemachine.journals import JOURNALS_MAX
 from .calls import GROUPS_AT_ONCE, BackupPeers, decode_reply, for_groups
 from .leader import STRETCH_MAX, UNRENEWED_STRETCH_MAX, committed_by_group
@@ -60,12 +60,14 @@ class WantedSnapshot:
             if group != SYSTEM_GROUP and not keeps_interval(reply, self.kept_from[group]):
                 raise journal_lost(group)
         elif not reply.has_room and self.id.startswith(EXPORT_ID_PREFIX):
-            limits = f"at most {INSTANTS_MAX} snapshots, and at most {EXPORT_SNAPSHOTS_MAX} of them for exports"
+            limits = f"at most {KEPT_SNAPSHOTS_MAX} snapshots, and at most {EXPORT_SNAPSHOTS_MAX} of them for exports"
             message = f"the cluster keeps {limits}: wait until another export or backup has ended"
             raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(EXPORT_SNAPSHOTS_MAX)})
         elif not reply.has_room:
-            message = f"the cluster keeps at most {INSTANTS_MAX} backup snapshots: wait until another backup has ended"
-            raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(INSTANTS_MAX)})
+            message = (
+                f"the cluster keeps at most {KEPT_SNAPSHOTS_MAX} backup snapshots: wait until another backup has ended"
+            )
+            raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(KEPT_SNAPSHOTS_MAX)})
         elif self.begins_journal and not reply.has_room_for_journal:
             message = f"the cluster has at most {JOURNALS_MAX} continuous backups: end one with `backup follow --stop`"
             raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(JOURNALS_MAX)})
@@ -97,10 +99,10 @@ class SnapshotCoordinator:
         attempted: list[bytes] = []
         try:
             while True:
-                instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
-                led = await self._find_leaders(instant, wanted, deadline)  # the groups that each node leads
+                snapshot_id = wanted.id + context.rng.randbytes(SNAPSHOT_ID_BYTES - len(wanted.id))
+                led = await self._find_leaders(snapshot_id, wanted, deadline)  # the groups that each node leads
                 if failures or self._lacks_time(deadline):
-                    await self._measure_commits(instant, led, deadline)
+                    await self._measure_commits(snapshot_id, led, deadline)
                 if self._lacks_time(deadline):  # a hold would delay writes in vain
                     message = f"commits take {self._commit_s:.1f} s, so a consistent snapshot needs a longer timeout"
                     raise error_for(Reason.NO_QUORUM, message)
@@ -109,8 +111,8 @@ class SnapshotCoordinator:
                 try:
                     holds = await self._hold(led, stretch)
                     self._commit_s = context.clock.now() - began
-                    attempted.append(instant)
-                    return await self._mark(instant, led, holds, wanted, deadline)
+                    attempted.append(snapshot_id)
+                    return await self._mark(snapshot_id, led, holds, wanted, deadline)
                 except PEER_ERRORS as error:
                     failures += 1
                     pause_s = self._hold_s_max * context.rng.uniform(1, min(1 + failures, PAUSE_HOLDS_MAX))
@@ -124,8 +126,8 @@ class SnapshotCoordinator:
                 context.supervisor.spawn_request("instant_cleanup", self._clean_up(attempted, wanted), lambda: None)
             raise
 
-    async def end(self, instant: bytes, deadline: float) -> None:
-        await self.log_everywhere(BackupCommand(instant=instant, end=True), deadline)
+    async def end(self, snapshot_id: bytes, deadline: float) -> None:
+        await self.log_everywhere(BackupCommand(instant=snapshot_id, end=True), deadline)
 
     async def log_everywhere(self, command: BackupCommand, deadline: float) -> list[BackupReply]:
         ask = self._peers.ask_leader
@@ -137,17 +139,17 @@ class SnapshotCoordinator:
         """The groups of all partitions, in their order."""
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
-    async def _clean_up(self, instants: Sequence[bytes], wanted: WantedSnapshot) -> None:
+    async def _clean_up(self, snapshot_ids: Sequence[bytes], wanted: WantedSnapshot) -> None:
         deadline = self._context.clock.now() + CLEANUP_S_MAX + COMMITS_PER_HOLD * self._commit_s
 
         async def log(command: BackupCommand) -> None:
             with suppress(RingholdError):  # the lease ends what is left
                 await self.log_everywhere(command, deadline)
 
-        for instant in reversed(instants):
-            commands = [BackupCommand(instant=instant, end=True)]
+        for snapshot_id in reversed(snapshot_ids):
+            commands = [BackupCommand(instant=snapshot_id, end=True)]
             if wanted.begins_journal:  # nobody else knows its id, and it would keep an archiver out
-                commands.append(BackupCommand(instant=instant, end_journal=True))
+                commands.append(BackupCommand(instant=snapshot_id, end_journal=True))
             await asyncio.gather(*map(log, commands))
 
     def _lacks_time(self, deadline: float) -> bool:
@@ -160,18 +162,18 @@ class SnapshotCoordinator:
         until_deadline = max(1, int((deadline - self._context.clock.now()) / self._hold_s_max))
         return min(STRETCH_MAX, until_deadline, measured << max(0, failures - 1))
 
-    async def _measure_commits(self, instant: bytes, led: Mapping[str, Sequence[int]], deadline: float) -> None:
+    async def _measure_commits(self, snapshot_id: bytes, led: Mapping[str, Sequence[int]], deadline: float) -> None:
         """Log barriers without a hold, at every leader: the fast ones must wait for the slowest."""
         sample = [group for groups in led.values() for group in groups[: max(1, GROUPS_AT_ONCE // len(led))]]
-        barrier = BackupCommand(instant=instant, barrier=True)
+        barrier = BackupCommand(instant=snapshot_id, barrier=True)
         began = self._context.clock.now()
-        await for_groups(sample, lambda group: self._peers.ask_leader(group, instant, deadline, barrier))
+        await for_groups(sample, lambda group: self._peers.ask_leader(group, snapshot_id, deadline, barrier))
         self._commit_s = self._context.clock.now() - began
 
-    async def _find_leaders(self, instant: bytes, wanted: WantedSnapshot, deadline: float) -> dict[str, list[int]]:
+    async def _find_leaders(self, snapshot_id: bytes, wanted: WantedSnapshot, deadline: float) -> dict[str, list[int]]:
         """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
         groups = [SYSTEM_GROUP, *self.partitions]
-        answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, instant, deadline))
+        answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, snapshot_id, deadline))
         led: dict[str, list[int]] = {}
         for group, (leader, reply) in answers.items():
             wanted.check_possible(group, reply)
@@ -226,14 +228,14 @@ class SnapshotCoordinator:
 
     async def _mark(
         self,
-        instant: bytes,
+        snapshot_id: bytes,
         led: Mapping[str, Sequence[int]],
         holds: Mapping[str, HoldReply],
         wanted: WantedSnapshot,
         deadline: float,
     ) -> BeginInstantResponse:
         """End the holds with markers. Raises PEER_ERRORS unless all of them are committed."""
-        response = BeginInstantResponse(instant=instant)
+        response = BeginInstantResponse(instant=snapshot_id)
         timeout_s = self._peers.router.retry_policy.timeout_s(deadline) + COMMITS_PER_HOLD * self._commit_s
         partitions: dict[int, PartitionAtInstant] = {}
         definition_ids: list[int] = []
@@ -243,7 +245,7 @@ class SnapshotCoordinator:
         async def mark(node: str) -> None:
             groups = led[node]
             request = ReleaseRequest(
-                instant=instant,
+                instant=snapshot_id,
                 groups=groups,
                 number=holds[node].number,
                 lease_ms=wanted.lease_ms,

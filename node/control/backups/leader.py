@@ -27,7 +27,7 @@ from ...context import NodeContext
 from ...requests.router.failures import PEER_ERRORS
 from ...state.statemachine.backup_commands import (
     BACKUP_COMMAND,
-    INSTANT_BYTES,
+    SNAPSHOT_ID_BYTES,
     encode_backup_command,
     parse_backup_command,
 )
@@ -74,7 +74,7 @@ class BackupLeader:
             return Reply(hold=HoldReply())
         groups, number = sent.hold.groups, self._context.rng.getrandbits(63)
         # It is unique, because a pending command that is proposed again does not follow those that came meanwhile.
-        unique = self._context.rng.randbytes(INSTANT_BYTES)
+        unique = self._context.rng.randbytes(SNAPSHOT_ID_BYTES)
         barrier = self._checked(encode_backup_command(BackupCommand(instant=unique, barrier=True)))
         barriers, holds = [], []
         stretched_s = self.hold_s_max * min(sent.hold.stretch, STRETCH_MAX)
@@ -121,7 +121,7 @@ class BackupLeader:
                 )
                 machine = self._groups.state_machine(group)
                 if isinstance(machine, RecordStateMachine):
-                    if machine.instants.exceeds_share_of_exports(request.instant):
+                    if machine.consistent_snapshots.exceeds_share_of_exports(request.instant):
                         raise RequestLost("another export has taken a snapshot meanwhile")
                     marker.committed.extend(
                         each for each in committed.get(group, ()) if each.id in machine.parts.prepared
@@ -143,7 +143,7 @@ class BackupLeader:
             self._release_all(request.groups, request.number)
             abandon(markers)
         for group, partition in partitions.items():
-            partition.MergeFrom(point_in(outcomes[group]) if kept_from else self._kept_instant(group, request.instant))
+            partition.MergeFrom(point_in(outcomes[group]) if kept_from else self._kept_snapshot(group, request.instant))
             part.partitions.append(partition)
         if outlines:
             reply.ready_ids.extend(sorted(set.intersection(*(each.ids_in((READY,)) for each in outlines))))
@@ -167,9 +167,9 @@ class BackupLeader:
         machine = groups.state_machine(request.group)
         reply = BackupReply(has_room=True, has_room_for_journal=True, mode=machine.state.mode.SerializeToString())
         if isinstance(machine, RecordStateMachine):
-            reply.is_kept = machine.instants.find(request.instant) is not None
-            is_beyond_share = machine.instants.exceeds_share_of_exports(request.instant)
-            reply.has_room = machine.instants.has_room(request.instant) and not is_beyond_share
+            reply.is_kept = machine.consistent_snapshots.find(request.instant) is not None
+            is_beyond_share = machine.consistent_snapshots.exceeds_share_of_exports(request.instant)
+            reply.has_room = machine.consistent_snapshots.has_room(request.instant) and not is_beyond_share
             reply.has_room_for_journal = machine.journals.has_room(request.instant)
             reply.lasting_keys = lasting_keys(machine.state)
             if (journal := machine.journals.find(request.instant)) is not None:
@@ -241,9 +241,9 @@ class BackupLeader:
         except Damaged as error:
             raise after_damage(self._replica_set, group, error) from error
 
-    def _kept_instant(self, group: int, instant_id: bytes) -> PartitionAtInstant:
+    def _kept_snapshot(self, group: int, snapshot_id: bytes) -> PartitionAtInstant:
         machine = self._replica_set.state_machines.get(group)
-        kept = machine.instants.find(instant_id) if isinstance(machine, RecordStateMachine) else None
+        kept = machine.consistent_snapshots.find(snapshot_id) if isinstance(machine, RecordStateMachine) else None
         if kept is None:
             raise RequestLost("a partition does not keep the backup snapshot")
         return PartitionAtInstant(

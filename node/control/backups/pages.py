@@ -83,9 +83,9 @@ class BackupPageReader:
                 journal = machine.journals.find(request.instant)
                 if journal is not None and journal.first <= interval < journal.current:
                     step = machine.journals.read_step(self._engine, journal, interval, page.next_after)
-            elif (instant := machine.instants.find(request.instant)) is not None:
-                step = machine.instants.read_step(self._engine, instant, request.prefix, page.next_after)
-                page.log_time_ms = instant.log_time_ms
+            elif (snapshot := machine.consistent_snapshots.find(request.instant)) is not None:
+                step = machine.consistent_snapshots.read_step(self._engine, snapshot, request.prefix, page.next_after)
+                page.log_time_ms = snapshot.log_time_ms
         except Damaged as error:
             raise after_damage(self._replica_set, group, error) from error
         if step is None:

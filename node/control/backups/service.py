@@ -19,13 +19,13 @@ from ...requests.router.peer_service import PeerHandler, in_task
 from ...requests.router.router import LeaderAttempt
 from ...state.statemachine.backup_commands import (
     BRIEF_POSITION_BYTES_MAX,
-    INSTANT_BYTES,
     LEASE_MS_MAX,
     NAME_CHARACTERS_MAX,
     NUMBER_MAX,
     POSITION_BYTES_MAX,
     REQUEST_BYTES,
     RESTORE_ID_BYTES,
+    SNAPSHOT_ID_BYTES,
     is_valid_backup,
     is_valid_mode,
     is_valid_slot,
@@ -89,15 +89,15 @@ class BackupService:
                 f"kept_from has an interval for each of {partitions} partitions, not {len(request.kept_from)}"
             )
         kept_from = dict(zip(self._coordinator.partitions, request.kept_from, strict=True))
-        wanted = WantedSnapshot(check_instant(request.journal), lease_ms, kept_from=kept_from)
+        wanted = WantedSnapshot(check_snapshot_id(request.journal), lease_ms, kept_from=kept_from)
         return pb2.TakePointResponse(point=await self._coordinator.begin(wanted, deadline))
 
     async def read(self, request: pb2.ReadInstantRequest, deadline: float) -> pb2.ReadInstantResponse:
-        check_instant(request.instant)
+        check_snapshot_id(request.instant)
         return await self._read_page(request, None, deadline)
 
     async def read_journal(self, request: pb2.ReadJournalRequest, deadline: float) -> pb2.ReadJournalResponse:
-        journal = check_instant(request.journal)
+        journal = check_snapshot_id(request.journal)
         wanted = pb2.ReadInstantRequest(instant=journal, partition=request.partition, after=request.after)
         return pb2.ReadJournalResponse(page=await self._read_page(wanted, request.interval, deadline))
 
@@ -129,7 +129,7 @@ class BackupService:
                 return await read_from(node)
         _, kept = await self._peers.ask_leader(group, request.instant, deadline)
         if interval is None and not kept.is_kept:
-            raise instant_lost(group)
+            raise snapshot_lost(group)
         if interval is not None and not keeps_interval(kept, interval):
             raise journal_lost(group)
         if interval == kept.current_interval:
@@ -145,12 +145,12 @@ class BackupService:
         return sorted(nodes, key=lambda node: node != self._router.node_id)
 
     async def keep(self, request: pb2.KeepInstantRequest, deadline: float) -> pb2.KeepInstantResponse:
-        instant = check_instant(request.instant)
-        command = BackupCommand(instant=instant, keep_ms=checked_lease(request.lease_ms))
+        snapshot_id = check_snapshot_id(request.instant)
+        command = BackupCommand(instant=snapshot_id, keep_ms=checked_lease(request.lease_ms))
 
         async def keep_in(group: int) -> None:
-            if not (await self._peers.ask_leader(group, instant, deadline, command))[1].is_kept:
-                raise instant_lost(group)
+            if not (await self._peers.ask_leader(group, snapshot_id, deadline, command))[1].is_kept:
+                raise snapshot_lost(group)
 
         await for_groups(self._coordinator.partitions, keep_in)
         return pb2.KeepInstantResponse()
@@ -158,7 +158,7 @@ class BackupService:
     async def end(
         self, request: pb2.EndInstantRequest, deadline: float, _author: Author | None = None
     ) -> pb2.EndInstantResponse:
-        check_instant(request.instant)
+        check_snapshot_id(request.instant)
         await self._coordinator.end(request.instant, deadline)
         return pb2.EndInstantResponse()
 
@@ -179,7 +179,7 @@ class BackupService:
     async def end_journal(
         self, request: pb2.EndJournalRequest, deadline: float, _author: Author | None = None
     ) -> pb2.EndJournalResponse:
-        command = BackupCommand(instant=check_instant(request.journal), end_journal=True)
+        command = BackupCommand(instant=check_snapshot_id(request.journal), end_journal=True)
         await self._coordinator.log_everywhere(command, deadline)
         return pb2.EndJournalResponse()
 
@@ -189,7 +189,7 @@ class BackupService:
         slot = Slot(name=request.slot, journal=request.journal, last_point_ms=request.created_ms)
         is_named = slot.name not in ("", UNNAMED_SLOT)
         if is_named and not is_valid_slot(slot):
-            raise invalid(f"{SLOT_RULE}, and it has a journal of {INSTANT_BYTES} bytes unless it is removed")
+            raise invalid(f"{SLOT_RULE}, and it has a journal of {SNAPSHOT_ID_BYTES} bytes unless it is removed")
         command = BackupCommand(slot=slot) if is_named else BackupCommand(last_point_ms=request.created_ms)
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, command)
         return pb2.RecordPointResponse()
@@ -316,17 +316,17 @@ def checked_lease(lease_ms: int) -> int:
     return lease_ms or LEASE_MS_DEFAULT
 
 
-def check_instant(instant: bytes) -> bytes:
-    if len(instant) != INSTANT_BYTES:
-        raise invalid(f"the id of a snapshot must have {INSTANT_BYTES} bytes, not {len(instant)}")
-    return instant
+def check_snapshot_id(snapshot_id: bytes) -> bytes:
+    if len(snapshot_id) != SNAPSHOT_ID_BYTES:
+        raise invalid(f"the id of a snapshot must have {SNAPSHOT_ID_BYTES} bytes, not {len(snapshot_id)}")
+    return snapshot_id
 
 
 def invalid(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.ARGUMENT_INVALID, message)
 
 
-def instant_lost(group: int) -> RingholdError:
+def snapshot_lost(group: int) -> RingholdError:
     partition = partition_of_group(group)
     message = f"partition {partition} does not keep the snapshot: it was ended, its lease expired, or a disk was full"
     return error_for(Reason.INSTANT_LOST, message, {"partition": str(partition)})

@@ -100,13 +100,13 @@ class PartitionTasks:
         """Remove the copies of old records. Returns a mark after which the log has no dead value."""
         await self._mark()
         state = self._machine.state
-        revision, log_time_ms, instants = state.revision, state.log_time_ms, {each.marker for each in state.instants}
+        revision, log_time_ms, snapshots = state.revision, state.log_time_ms, {each.marker for each in state.instants}
         intervals = {each.marker: start_of(each.current + bool(each.current_bytes)) for each in state.journals}
         if grace_s := CLAIMS_GRACE_S if state.catalogs_adopted else WATCHERS_GRACE_S if state.history_changes else 0:
             await self._job.wait("watchers and background work", grace_s * self._context.settings.timeout_factor)
         await self._wait_for_parts()
         await self._job.wait_while(
-            lambda: any(each.marker in instants for each in self._machine.state.instants),
+            lambda: any(each.marker in snapshots for each in self._machine.state.instants),
             f"the end of a backup or an export that reads {self._place}",
         )
         await self._job.wait_while(

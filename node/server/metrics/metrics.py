@@ -394,8 +394,8 @@ class NodeCollector:
         yield gauge("ringhold_read_only_partitions", refusing, described.read_only_partitions)
         restores = "Restores that are running or interrupted, with their position in a partition that the node leads."
         yield gauge("ringhold_unfinished_restores", restores, len(described.unfinished_restores))
-        instants = "Backup or export snapshots whose lease is not renewed, in the partitions that the node leads."
-        yield gauge("ringhold_abandoned_instants", instants, len(described.abandoned_instants))
+        abandoned = "Backup or export snapshots whose lease is not renewed, in the partitions that the node leads."
+        yield gauge("ringhold_abandoned_instants", abandoned, len(described.abandoned_instants))
 
 
 def prefix_label(prefix: bytes) -> str:

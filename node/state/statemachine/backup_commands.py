@@ -13,8 +13,8 @@ BACKUP_COMMAND = b"\x08"
 """The first byte of a command that is a BackupCommand. operations.py has the other kinds."""
 
 REQUEST_BYTES = 16
-INSTANT_BYTES = 32
-"""The id of an instant is that of its request, and random bytes for each attempt."""
+SNAPSHOT_ID_BYTES = 32
+"""The id of a consistent snapshot is that of its request, and random bytes for each attempt."""
 
 RESTORE_ID_BYTES = 16
 
@@ -44,10 +44,10 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
         raise UnknownCommand(f"invalid command for backups: {error}") from error
     command.DiscardUnknownFields()
     kind = command.WhichOneof("kind")
-    names_instant = kind in ("barrier", "marker", "keep_ms", "end", "end_journal")
+    names_snapshot = kind in ("barrier", "marker", "keep_ms", "end", "end_journal")
     if (
         kind is None
-        or len(command.instant) != (INSTANT_BYTES if names_instant else 0)
+        or len(command.instant) != (SNAPSHOT_ID_BYTES if names_snapshot else 0)
         or len(command.restore_id) != (RESTORE_ID_BYTES if kind == "revision_floor" else 0)
         or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
         or max(command.marker.log_time_ms, command.revision_floor, command.last_point_ms) > NUMBER_MAX
@@ -73,5 +73,5 @@ def is_valid_mode(mode: GroupMode) -> bool:
 
 
 def is_valid_slot(slot: Slot) -> bool:
-    has_journal = len(slot.journal) == (INSTANT_BYTES if slot.last_point_ms else 0)
+    has_journal = len(slot.journal) == (SNAPSHOT_ID_BYTES if slot.last_point_ms else 0)
     return is_slot_name(slot.name) and has_journal and slot.last_point_ms <= NUMBER_MAX

@@ -34,7 +34,7 @@ SWEPT_ROWS_MAX = 512
 """Sweeps must keep up with an import. Raising it delays the commands of clients for longer."""
 
 JOURNAL_MARK = 2**63
-"""Added to the index of its marker, it keeps the rows of a journal apart from those of the instant."""
+"""Added to the index of its marker, it keeps the rows of a journal apart from those of the snapshot."""
 
 
 class Journals:
@@ -42,13 +42,13 @@ class Journals:
         self._group = group
         self._state = state
 
-    def find(self, instant_id: bytes) -> Journal | None:
-        """The journal that began with an instant, unless it has ended."""
-        return next((each for each in self._state.journals if each.id == instant_id and is_kept(each)), None)
+    def find(self, snapshot_id: bytes) -> Journal | None:
+        """The journal that began with a consistent snapshot, unless it has ended."""
+        return next((each for each in self._state.journals if each.id == snapshot_id and is_kept(each)), None)
 
-    def has_room(self, instant_id: bytes) -> bool:
+    def has_room(self, snapshot_id: bytes) -> bool:
         journals = self._state.journals
-        others = sum(is_kept(each) and not is_same_request(each.id, instant_id) for each in journals)
+        others = sum(is_kept(each) and not is_same_request(each.id, snapshot_id) for each in journals)
         return others < JOURNALS_MAX and len(journals) < LISTED_MAX
 
     def note(self, key: bytes, stored: bytes | None, staged: StagedBatch) -> None:
@@ -120,19 +120,19 @@ class Journals:
     def _stored_key(self, journal: Journal, interval_and_key: bytes) -> bytes:
         return preserved_key(self._group, JOURNAL_MARK | journal.marker, interval_and_key)
 
-    def _witness(self, instant_id: bytes) -> None:
+    def _witness(self, snapshot_id: bytes) -> None:
         for journal in filter(is_kept, self._state.journals):
-            journal.witnessed.add(marker=self._state.applied_index, tag=tag_of(instant_id))
+            journal.witnessed.add(marker=self._state.applied_index, tag=tag_of(snapshot_id))
             del journal.witnessed[:-WITNESSED_MAX]
 
-    def _begin(self, instant_id: bytes, lease_ms: int) -> None:
+    def _begin(self, snapshot_id: bytes, lease_ms: int) -> None:
         state = self._state
         for earlier in state.journals:
-            if is_same_request(earlier.id, instant_id):
+            if is_same_request(earlier.id, snapshot_id):
                 end(earlier)
-        if self.has_room(instant_id) and all(each.marker != state.applied_index for each in state.journals):
+        if self.has_room(snapshot_id) and all(each.marker != state.applied_index for each in state.journals):
             state.journals.add(
-                id=instant_id,
+                id=snapshot_id,
                 marker=state.applied_index,
                 until_ms=state.log_time_ms + lease_ms,
                 swept_until=start_of(0),
@@ -165,9 +165,9 @@ class Journals:
             del journals[position]
 
 
-def tag_of(instant_id: bytes) -> bytes:
+def tag_of(snapshot_id: bytes) -> bytes:
     """The end of a snapshot's id, which is random for each attempt."""
-    return instant_id[-TAG_BYTES:]
+    return snapshot_id[-TAG_BYTES:]
 
 
 def start_of(interval: int) -> bytes:

@@ -157,7 +157,7 @@ class RecordStateMachine:
         self.history = History(group, state)
         self.parts = Parts(group=group, state=state, reader=reader)
         self.indexes = DeclaredIndexes(group=group, state=state, parts=self.parts)
-        self.instants = ConsistentSnapshots(group, state)
+        self.consistent_snapshots = ConsistentSnapshots(group, state)
         self.journals = Journals(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self.claims = StoredClaims(group=group, state=state)
@@ -387,7 +387,7 @@ class RecordStateMachine:
         state = self.state
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
         effects: list[int] = []
-        has_instants, cost = len(state.instants), staged.cost
+        has_snapshots, cost = len(state.instants), staged.cost
         has_journals = len(state.journals)
         pause_at = staged.pause_at_work
         for kind, key, content in operations:
@@ -404,8 +404,8 @@ class RecordStateMachine:
                 size += record_bytes(key, NO_INDEXES)
             else:
                 effects.append(CHANGED)
-                if has_instants:  # a consistent snapshot keeps the old row
-                    self.instants.preserve(key, staged)
+                if has_snapshots:  # a consistent snapshot keeps the old row
+                    self.consistent_snapshots.preserve(key, staged)
                 old = verify_checksum(stored)
                 old_content = old[ROW_HEAD_BYTES:]
 
@@ -508,7 +508,7 @@ class RecordStateMachine:
             return encode_effect(ABOVE_REVISION, self.state.revision)
 
         # 2. Take the old expiry off the row, because `_change_records` knows only rows without one.
-        self.instants.preserve(key, staged, is_restored=is_restored)
+        self.consistent_snapshots.preserve(key, staged, is_restored=is_restored)
         expiry_ms = expiry_after_write(old_expiry_ms, plain.ttl_ms, self.state.log_time_ms)
         if old_expiry_ms:
             self.expiry_index.detach(key, row, old_expiry_ms, staged)
@@ -571,7 +571,7 @@ class RecordStateMachine:
         is_due = 0 < expiry_ms <= expiry_time_ms(self.state, self.state.log_time_ms)
         # A prepared part has reported what it found under its keys, and must find the same when it commits.
         if is_due and key not in self.parts.locks.holders:
-            self.instants.preserve(key, staged)
+            self.consistent_snapshots.preserve(key, staged)
             self.expiry_index.detach(key, row, expiry_ms, staged)
             self._change_records([(DELETE, key, b"")], staged, Expiries(old_ms=self.state.log_time_ms))
 
@@ -683,7 +683,7 @@ class RecordStateMachine:
         if command.HasField("mode"):
             self._adopt_mode(command.mode)
         elif not command.HasField("revision_floor"):
-            self.instants.apply(command, staged)
+            self.consistent_snapshots.apply(command, staged)
             self.journals.apply(command, staged)
         elif not raise_revision(self.state, command, self.history, staged):
             return None

@@ -122,7 +122,7 @@ class TopologyStateMachine:
             return self._change(command)
         if isinstance(command, IndexCommand):
             return self._replace_catalog(command, staged)
-        if command.HasField("last_backup"):  # it keeps no instants: its leader hands out all that they need
+        if command.HasField("last_backup"):  # it keeps no consistent snapshots: its leader hands out all that they need
             self.state.last_backup.CopyFrom(command.last_backup)
             self.state.last_backup.index = self.state.applied_index
         elif command.HasField("last_point_ms"):

@@ -23,7 +23,7 @@ before every possible continuation. Numbers have 8 bytes, big-endian.
     REPLICA                                          ReplicaRecord
     HISTORY    revision                              change (statemachine/history.py)
     CATALOG                                          GroupCatalog
-    PRESERVED  index of the marker, key              the row at an instant, or empty if there was none
+    PRESERVED  index of the marker, key              the row in a snapshot, or empty if there was none
                2^63 + that index, interval, key      the row in a journal, or empty if it is deleted
     PREPARED   id of the part                        PreparedPart
     DECISION   id of the attempt                     Decision
@@ -190,7 +190,7 @@ def history_key(group: int, revision: int) -> bytes:
 
 
 def preserved_key(group: int, marker: int, key: bytes) -> bytes:
-    """The key of a row as it was at the instant whose marker has this index."""
+    """The key of a row as it was in the consistent snapshot whose marker has this index."""
     return (_PRESERVED | group).to_bytes(5, "big") + marker.to_bytes(8, "big") + key
 
 

@@ -56,5 +56,5 @@ def check(data: bytes) -> None:
             group.apply(encoded)
         for instant in machine.state.instants:
             if not instant.has_ended:
-                step = machine.instants.read_step(group.rows, instant, b"", b"")
+                step = machine.consistent_snapshots.read_step(group.rows, instant, b"", b"")
                 assert step.next_after or step[:2] == seen.setdefault(instant.marker, step[:2])

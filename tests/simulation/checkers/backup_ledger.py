@@ -117,7 +117,7 @@ class BackupLedger:
         if key.startswith(INDEXED) and not decode_indexes(row[ROW_HEAD_BYTES:], DERIVED):
             self.report(f"{key!r} was restored without the entry of its declared index")
 
-    def check_instant(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> Iterator[str]:
+    def check_snapshot_id(self, begun: BeginInstantResponse, found: Mapping[bytes, BackupRecord]) -> Iterator[str]:
         """There was a moment at which all partitions had the records of their markers, and the backup has these."""
         expected, began, ended = {}, -inf, inf
         for group, partition in zip(GROUPS, begun.partitions, strict=True):

@@ -192,7 +192,7 @@ class MixedCluster:
         await self.simulator._wait_until_none(left, 2 * LEASE_S, "after the last backup, its rows are left in")
 
     def _check_instant(self, backup: Backup) -> Iterator[str]:
-        return self.ledgers.backups.check_instant(backup.begun, backup.records)
+        return self.ledgers.backups.check_snapshot_id(backup.begun, backup.records)
 
     def revisions(self) -> dict[int, int]:
         """By partition."""

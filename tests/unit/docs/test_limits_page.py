@@ -110,7 +110,7 @@ FIXED_LIMITS: dict[str, list[float]] = {
     "Replication factor": [topology.REPLICATION_FACTOR_MAX],
     "Processes per machine": [config.PROCESSES_MAX],
     "Round trip": [config.ROUND_TRIP_MS_MAX],
-    "Concurrent backups": [consistent_snapshots.INSTANTS_MAX],
+    "Concurrent backups": [consistent_snapshots.KEPT_SNAPSHOTS_MAX],
     "backup destinations": [journals.JOURNALS_MAX],
     "Users, roles": [access.ACCESS_BYTES_MAX],
     "Quotas": [topology.QUOTAS_MAX, topology.QUOTA_PREFIX_BYTES_MAX],
