@@ -25,10 +25,10 @@ BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")
 SERIES_PREFIX = "points-"
 SERIES_ID = re.compile(SERIES_PREFIX + BACKUP_ID.pattern)
 
-POINT_FILE = re.compile(r"([0-9]{6})-([0-9]{13})-([0-9]{1,9})\.point")
+RESTORE_POINT_FILE = re.compile(r"([0-9]{6})-([0-9]{13})-([0-9]{1,9})\.point")
 """A restore point's number in its series, its time, and its number of change files. So a listing needs no key."""
 
-POINT_NAME = re.compile(f"({SERIES_ID.pattern})/{POINT_FILE.pattern}")
+RESTORE_POINT_NAME = re.compile(f"({SERIES_ID.pattern})/{RESTORE_POINT_FILE.pattern}")
 
 PIN_PREFIX = "pin-"
 MANIFEST = "manifest"
@@ -45,7 +45,7 @@ TIME_MS_MAX = 253_402_214_400_000
 
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 BackupId = Annotated[str, msgspec.Meta(pattern=rf"\A{BACKUP_ID.pattern}\Z")]
-PointName = Annotated[str, msgspec.Meta(pattern=rf"\A{POINT_NAME.pattern}\Z")]
+RestorePointName = Annotated[str, msgspec.Meta(pattern=rf"\A{RESTORE_POINT_NAME.pattern}\Z")]
 
 
 class BackupOrigin(msgspec.Struct, frozen=True):
@@ -74,7 +74,7 @@ class BackupManifest(msgspec.Struct, frozen=True):
     journal: bytes = b""
     instant: bytes = b""
     """The snapshot's random tag, which series heads list; empty below level 4. 0.3.0 omits the fields from here on."""
-    after: PointName | None = None
+    after: RestorePointName | None = None
     """The newest restore point in the destination when the backup began."""
     key_id: bytes = b""
     unready: tuple[Amount, ...] = ()

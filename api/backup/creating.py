@@ -46,7 +46,7 @@ from .contents import (
     chunk_name,
     encode_chunk,
 )
-from .continuous.series import PointFile, newest_point_after, newest_points
+from .continuous.series import RestorePointFile, newest_point_after, newest_points
 from .continuous.standby_snapshots import begin_whole_snapshot, is_of_standby
 from .destination import BackupDestination, BackupFiles
 from .errors import (
@@ -266,7 +266,7 @@ def begin_backup(
     return saved
 
 
-def point_before(destination: BackupDestination, earlier: PointFile | None, tag: bytes) -> str | None:
+def point_before(destination: BackupDestination, earlier: RestorePointFile | None, tag: bytes) -> str | None:
     """The restore point for the manifest's `after`. With a `tag`, one from during the snapshot is safe to name."""
     later = newest_point_after(destination, earlier.name if earlier else SERIES_PREFIX) if tag else None
     point = later or earlier

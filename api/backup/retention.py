@@ -233,14 +233,14 @@ def needed_by_points(reader: TimelineReader, backups: Sequence[ListedBackup], ru
         for position, state in enumerate(timeline.states)
         if state.created_ms / 1000 > rule.created_since_s or (state.backup and state.backup.id in counted)
     ]
-    # The archiver's clock may be behind, so the points before a young backup are not known to be old.
+    # The archiver's clock may be behind, so the restore points before a young backup are not known to be old.
     promised += [
         position
         for position, (state, following) in enumerate(pairwise(timeline.states))
         if state.point and following.created_ms / 1000 > rule.created_since_s
     ]
     positions = set(range(min(promised, default=len(timeline.states)), len(timeline.states)))
-    # Only the next point of a running archiver shows whether it can continue a later backup.
+    # Only the next restore point of a running archiver shows whether it can continue a later backup.
     if any(each.written_s > rule.written_since_s for each in reader.series.values()):
         positions.update([position for position, state in enumerate(timeline.states) if state.point][-1:])
     return frozenset(timeline.needed_backups(positions))

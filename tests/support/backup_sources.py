@@ -103,7 +103,9 @@ class MemorySource:
         for disk, interval in zip(self.disks, kept_from, strict=True):
             command = {"instant": journal, "marker": {"kept_from": interval, "log_time_ms": time_ms}}
             disk.apply(**command)
-            point.partitions.add().ParseFromString(Journals(1, disk.state).describe_point(BackupCommand(**command)))
+            point.partitions.add().ParseFromString(
+                Journals(1, disk.state).describe_restore_point(BackupCommand(**command))
+            )
         return point
 
     def read_journal(self, journal, partition, interval, _after):

@@ -17,10 +17,10 @@ from ...errors import format_key
 from ..contents import ArchivedIndex
 from ..index_creation import create_archived_index
 from ..retrier import Retrier
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 
 
-def ready_indexes(point: BackupPoint) -> list[ArchivedIndex]:
+def ready_indexes(point: RestorePoint) -> list[ArchivedIndex]:
     return [each for each in point.indexes if each.name not in point.unready]
 
 
@@ -47,7 +47,7 @@ class CopiedIndexes:
         self._failed: dict[ArchivedIndex, str] = {}
         """Why each failed index has failed. A process builds it only once, or the standby would do little else."""
 
-    def drop_others(self, point: BackupPoint) -> None:
+    def drop_others(self, point: RestorePoint) -> None:
         wanted = set(map(definition_of, ready_indexes(point)))
         for index in self._call(self._client.list_indexes):
             if definition_of(index) not in wanted or index.state == "DROPPING":

@@ -49,7 +49,7 @@ from .pacing import (
     pause_after_gap_s,
     time_of_point,
 )
-from .restore_points import BackupPoint, PointId, PointSegment, SeriesHead
+from .restore_points import RestorePoint, RestorePointId, RestorePointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
 from .slots import check_slot_name, default_slot, end_journals, is_slot_of_another
@@ -101,7 +101,7 @@ class StoredSnapshot(NamedTuple):
     point: str | None
     marker: int
     created_ms: int
-    segments: Sequence[PointSegment]
+    segments: Sequence[RestorePointSegment]
 
     def time_at(self, taken: BeginInstantResponse) -> int:
         """Estimates the time of a later snapshot by log time, which never jumps, and stands still without a leader."""
@@ -160,7 +160,7 @@ def last_stored(destination: BackupDestination) -> StoredSnapshot | None:
     return None
 
 
-def stored_point(point: BackupPoint) -> StoredSnapshot:
+def stored_point(point: RestorePoint) -> StoredSnapshot:
     return StoredSnapshot(
         cluster_id=point.cluster_id,
         base=point.base,
@@ -183,7 +183,7 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> StoredS
         point=None,
         marker=base.marker,
         created_ms=base.created_ms,
-        segments=[PointSegment(each.clock_ms, each.revision, lasting=0, interval=0) for each in segments],
+        segments=[RestorePointSegment(each.clock_ms, each.revision, lasting=0, interval=0) for each in segments],
     )
 
 
@@ -217,11 +217,11 @@ class Archiver:
         self._inherited: list[StoredSnapshot] = []
         """The snapshots found since this archiver's last restore point. Their times may be from before a clock step."""
 
-    def is_frozen_since(self, point: BackupPoint) -> bool:
+    def is_frozen_since(self, point: RestorePoint) -> bool:
         mode = self._retrier.call(self._calls.mode)
         return mode.kind == ClusterMode.KIND_FROZEN and mode.step != point.frozen_step
 
-    def store_point(self, stop: Event | None = None) -> BackupPoint:
+    def store_point(self, stop: Event | None = None) -> RestorePoint:
         """Take a restore point and store it durably. If the cluster has lost the changes, a backup is made first."""
         self._check_not_superseded()
         stored = self._stored or self._find_start(lost=None)
@@ -256,13 +256,13 @@ class Archiver:
                     "that long after the requested time"
                 )
 
-    def _can_be_restored(self, point: BackupPoint) -> bool:
+    def _can_be_restored(self, point: RestorePoint) -> bool:
         """Check once per series that no earlier file is lost, which would spoil all points until the next backup."""
-        name = PointId.parse(point.name)
+        name = RestorePointId.parse(point.name)
         if name.number or point.previous is None:  # not the first of its series, or directly after its base
             return True
         reader = TimelineReader(self._destination)
-        reader.list_files([PointId.parse(point.previous).series])
+        reader.list_files([RestorePointId.parse(point.previous).series])
         reader.read_marker(name)
         if problem := reader.timeline.state_of(name).problem:
             self._events.note(f"warning: the restore points can't be restored, so a backup is made: {problem}")
@@ -377,7 +377,7 @@ class Archiver:
             return False
         return begun is not None and bool(begun.journal)
 
-    def _point_after(self, stored: StoredSnapshot) -> BackupPoint | None:
+    def _point_after(self, stored: StoredSnapshot) -> RestorePoint | None:
         """Take and store the restore point after `stored`. None if the journal does not continue from there."""
         series, self._series = self._series, None  # after a failure it may have a part of a point
         # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
@@ -406,7 +406,7 @@ class Archiver:
 
     def _write_point(
         self, series: SeriesWriter, stored: StoredSnapshot, taken: BeginInstantResponse, asked_ms: float
-    ) -> BackupPoint:
+    ) -> RestorePoint:
         created_ms = self._time_of(taken, stored)
         delay_ms = int(monotonic_ms() - asked_ms)
         is_late = delay_ms > series.head.delay_ms + UNRECORDED_DELAY_MS_MAX
@@ -432,7 +432,7 @@ class Archiver:
 
         SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), tick)
         name = series.end_changes(created_ms)
-        point = describe_point(name, stored, taken, round(self._options.every_s * 1000), self._mode_at_start)
+        point = describe_restore_point(name, stored, taken, round(self._options.every_s * 1000), self._mode_at_start)
         series.write_point(point)
         self._series = series
         return point
@@ -491,10 +491,10 @@ def witnessed_since(taken: BeginInstantResponse, marker: int) -> tuple[bytes, ..
     return tuple(each.tag for each in taken.partitions[0].witnessed if each.marker > marker and each.tag in everywhere)
 
 
-def describe_point(
+def describe_restore_point(
     name: str, before: StoredSnapshot, taken: BeginInstantResponse, every_ms: int, mode: ClusterMode
-) -> BackupPoint:
-    return BackupPoint(
+) -> RestorePoint:
+    return RestorePoint(
         name=name,
         cluster_id=before.cluster_id,
         base=before.base,
@@ -510,6 +510,7 @@ def describe_point(
         unready=tuple(each.name for each in taken.definitions if each.is_unready),
         access=dataclasses.replace(access_at(taken), has_moved_quotas=has_moved_quotas(mode)),
         segments=tuple(
-            PointSegment(each.log_time_ms, each.revision, each.lasting_keys, each.interval) for each in taken.partitions
+            RestorePointSegment(each.log_time_ms, each.revision, each.lasting_keys, each.interval)
+            for each in taken.partitions
         ),
     )

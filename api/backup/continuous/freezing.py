@@ -17,7 +17,7 @@ from ..workers import BackupEvents
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .moments import time_text
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 from .series import newest_points
 from .slots import lacks_slot
 from .tickets import FreezeTicket, SourceTime
@@ -55,7 +55,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
         )
     if not is_repeated:
         check_has_slot(client, cluster_id, destination, min(wait_s, SLOT_WAIT_S))
-    check_no_rebuild(client.list_indexes(), b"", BackupError)  # no point has the new definition
+    check_no_rebuild(client.list_indexes(), b"", BackupError)  # no restore point has the new definition
     source_time = read_source_time(client)
     give_up_at = time.monotonic() + wait_s
     try:
@@ -84,7 +84,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
 def read_source_time(client: Client) -> SourceTime:
     give_up_at = time.monotonic() + LEADER_WAIT_S
     while True:
-        clock_ms = now_ms()  # first, so that a slow answer makes no point seem later than it is
+        clock_ms = now_ms()  # first, so that a slow answer makes no restore point seem later than it is
         for number, partition in enumerate(client.admin.topology().partitions):
             if partition.log_time_ms:  # a distant leader may not answer in time
                 return SourceTime(clock_ms, number, partition.log_time_ms)
@@ -102,7 +102,7 @@ def check_has_slot(client: Client, cluster_id: str, destination: BackupDestinati
         time.sleep(POLL_S)
 
 
-def has_present_rules(point: BackupPoint, client: Client) -> bool:
+def has_present_rules(point: RestorePoint, client: Client) -> bool:
     """Whether a restore point has the current users, indexes and quotas, which can change in a frozen cluster."""
     indexes = [each for each in client.list_indexes() if each.state != "DROPPING"]
     quotas = point.access.quotas
@@ -131,7 +131,7 @@ def mode_unless_standby(client: Client) -> ClusterMode:
     return mode
 
 
-def newest_point_of(cluster_id: str, destination: BackupDestination) -> BackupPoint:
+def newest_point_of(cluster_id: str, destination: BackupDestination) -> RestorePoint:
     newest = next(newest_points(destination), None)
     if newest is None or (point := newest.read()).cluster_id != cluster_id:
         raise BackupNotFound(f"this cluster is not followed to {destination}: start `ringhold backup follow` first")

@@ -21,7 +21,7 @@ from ..workers import BackupEvents
 from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
-from .restore_points import BackupPoint, PlannedMove
+from .restore_points import PlannedMove, RestorePoint
 from .series import newest_point_after, newest_points
 from .standby import Standby
 
@@ -83,7 +83,7 @@ def is_still_in_charge(client: Client, standby: Standby, retrier: Retrier, stop:
     return False
 
 
-def first_point(destination: BackupDestination, events: BackupEvents, stop: Event) -> BackupPoint:
+def first_point(destination: BackupDestination, events: BackupEvents, stop: Event) -> RestorePoint:
     """The newest restore point. Waits for an archiver that is still making its first backup."""
     if next(newest_points(destination), None) is None:
         manifests = (each.manifest(BEGUN) or each.manifest() for each in destination.backups()[-1:])
@@ -101,7 +101,7 @@ def first_point(destination: BackupDestination, events: BackupEvents, stop: Even
 def begin_standby(
     client: Client,
     destination: BackupDestination,
-    point: BackupPoint,
+    point: RestorePoint,
     retrier: Retrier,
     options: RestoreOptions,
     events: BackupEvents,
@@ -147,7 +147,7 @@ def begin_standby(
 def initial_position(
     client: Client,
     position: StandbyPosition,
-    point: BackupPoint,
+    point: RestorePoint,
     move: PlannedMove | None,
     options: RestoreOptions,
     events: BackupEvents,
@@ -169,7 +169,7 @@ def note_if_ttls_run(position: StandbyPosition, events: BackupEvents) -> None:
         events.note("warning: with --ttl elapsed, a record can expire in the standby before its renewal arrives")
 
 
-def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:
+def move_to_reverse(cluster_id: str, mode: ClusterMode, point: RestorePoint) -> PlannedMove | None:
     """The move from this cluster to the source, if this one has been frozen since. The source then has all writes."""
     move = point.moved_from
     if move is None or mode.kind != ClusterMode.KIND_FROZEN:
@@ -178,7 +178,7 @@ def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> P
 
 
 def position_to_continue(
-    mode: ClusterMode, point: BackupPoint, options: RestoreOptions, *, goes_back: bool
+    mode: ClusterMode, point: RestorePoint, options: RestoreOptions, *, goes_back: bool
 ) -> StandbyPosition:
     """The position to start from. A restart after a promotion is refused, even with --overwrite."""
     position = position_of(mode)

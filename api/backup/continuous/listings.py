@@ -14,7 +14,7 @@ from ..destination import BackupDestination, BackupFiles
 from ..errors import BackupDamaged, BackupTooNew, FileInArchive, WrongBackupKey
 from ..origins import readable_manifest
 from ..workers import parallel_map
-from .restore_points import PointId, SeriesHead, changes_name, points_among
+from .restore_points import RestorePointId, SeriesHead, changes_name, points_among
 from .series import point_named, series_ids, series_named
 from .timeline import Base, ChosenState, Listing, Series, Timeline, timeline_of
 
@@ -35,7 +35,7 @@ class TimelineReader:
         if backups is None:  # after the series, so that none is seen without its base
             backups = list(filter(None, parallel_map(self._manifest_of, destination.backups())))
         self._backups = backups
-        self._markers: dict[PointId, int] = {}
+        self._markers: dict[RestorePointId, int] = {}
         self.timeline = self.timeline_with(backups)
 
     def timeline_with(self, backups: Sequence[BackupManifest]) -> Timeline:
@@ -59,7 +59,7 @@ class TimelineReader:
             self.read_marker(earlier[-1])
         return self.timeline.choose(at_ms, backup_id, only_points=only_points)
 
-    def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
+    def bases_of(self, point: RestorePointId, backup_id: str | None = None) -> list[Base]:
         """The backups from which a restore point can be restored, the best first. No file after the best is missing."""
         self.list_files([point.series])
         self.read_marker(point)
@@ -67,7 +67,7 @@ class TimelineReader:
         self.list_files(each for each in self.series if first <= each <= point.series)
         return self.timeline.bases_of(point, backup_id)
 
-    def points_after(self, backup_id: str) -> list[PointId]:
+    def points_after(self, backup_id: str) -> list[RestorePointId]:
         """The restore points between a backup and the next backup."""
         states = self.timeline.states[self.timeline.position_of(backup_id) :]
         ids = [each.point.series for each in states if each.point]
@@ -78,7 +78,7 @@ class TimelineReader:
                 self.read_marker(last)
         return [each.point for each in self.timeline.points_after(backup_id) if each.point]
 
-    def read_marker(self, point: PointId) -> None:
+    def read_marker(self, point: RestorePointId) -> None:
         """Read a restore point's marker, which places backups that no head names more exactly than their times do."""
         if point not in self._markers:
             with suppress(BackupDamaged, FileInArchive, WrongBackupKey):  # raised again if the point is needed
@@ -105,7 +105,7 @@ class TimelineReader:
     def _ends(self) -> list[str]:
         """The series whose last restore point is not named by a later head."""
         heads = [each.head for each in self.series.values() if each.head and (each.points or not each.is_listed)]
-        continued = {PointId.parse(each.previous).series for each in heads if each.previous}
+        continued = {RestorePointId.parse(each.previous).series for each in heads if each.previous}
         return [each.id for each in self.series.values() if each.id not in continued or not each.head]
 
     def _series_around(self, at_ms: int) -> set[str]:
@@ -153,7 +153,7 @@ class TimelineReader:
             written_s=max((each.written_s for each in stored), default=0.0),
         )
 
-    def _head_from(self, points: Sequence[PointId]) -> SeriesHead | None:
+    def _head_from(self, points: Sequence[RestorePointId]) -> SeriesHead | None:
         for first in points[:1]:
             # The problem of the head is reported.
             with suppress(BackupDamaged, BackupTooNew, FileInArchive, WrongBackupKey):
@@ -162,7 +162,7 @@ class TimelineReader:
         return None
 
 
-def missing_files(points: Sequence[PointId], names: set[str]) -> dict[int, str]:
+def missing_files(points: Sequence[RestorePointId], names: set[str]) -> dict[int, str]:
     missing = {}
     for point in points:
         wanted = (changes_name(point.number, chunk) for chunk in range(point.chunks))

@@ -18,10 +18,10 @@ from ringhold.core.wire.restore_positions import TtlMode
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused
-from .restore_points import BackupPoint, PlannedMove
+from .restore_points import PlannedMove, RestorePoint
 
 
-class WholePoint(msgspec.Struct, frozen=True):
+class WholeRestorePoint(msgspec.Struct, frozen=True):
     """A restore point that a standby has applied completely. `lasting` counts its records without a TTL."""
 
     name: str
@@ -56,7 +56,7 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     cluster_id: str
     ttl: TtlMode = "remaining"
     with_users: bool = True
-    whole: WholePoint | None = None
+    whole: WholeRestorePoint | None = None
     """The last restore point applied completely. None if the records are unknown, so that all must be compared."""
     has_later_records: bool = False
     """Whether some records come from restore points after `whole`, up to `reached_marker`."""
@@ -73,7 +73,7 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     """The prefixes of the quotas that were copied from the source."""
 
     @property
-    def exact_point(self) -> WholePoint | None:
+    def exact_point(self) -> WholeRestorePoint | None:
         """The restore point whose records the standby has exactly, if any."""
         return None if self.has_later_records else self.whole
 
@@ -91,7 +91,7 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     def started_with(self, *, ttl: TtlMode | None, with_users: bool) -> Self:
         return replace(self, ttl=ttl or self.ttl, with_users=with_users)
 
-    def applying(self, point: BackupPoint) -> Self:
+    def applying(self, point: RestorePoint) -> Self:
         return replace(self, has_later_records=True, reached_marker=point.marker, reached_ms=point.created_ms)
 
     def with_unknown_records(self) -> Self:
@@ -106,7 +106,7 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     def with_quotas(self, prefixes: Iterable[bytes]) -> Self:
         return replace(self, quotas=frozenset(prefixes))
 
-    def applied(self, whole: WholePoint, problems: Iterable[str]) -> Self:
+    def applied(self, whole: WholeRestorePoint, problems: Iterable[str]) -> Self:
         return replace(self, whole=whole, has_later_records=False, problems=tuple(problems))
 
     def promoting(self) -> Self:
@@ -122,7 +122,7 @@ class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
         return replace(lists_dropped, whole=self.exact_point, problems=tuple(problems))
 
     def in_brief(self) -> "StandbyPosition":
-        """The fields that must outlast the loss of the system group, so that no older point undoes records."""
+        """The fields that must outlast the loss of the system group, so that no older restore point undoes records."""
         return StandbyPosition(
             source_id=self.source_id,
             cluster_id="",

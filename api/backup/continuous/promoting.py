@@ -28,7 +28,7 @@ from .copied_access import note_own_access
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .promotion_plans import PromotionPlanner, revival_texts
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 from .standby import Standby
 
 BUILD_POLL_S = 0.2
@@ -119,7 +119,7 @@ def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
     """Stop the process that keeps the standby current, wherever it runs. Retries if that saves its position first."""
     while True:
         standby = planner.standby()
-        if must_be_whole:  # nobody could finish a point that it has begun since the plan
+        if must_be_whole:  # nobody could finish a restore point that it has begun since the plan
             planner.target_for(standby)  # raises RestoreRefused if a restore point is partly applied
         standby.position = standby.position.promoting()
         try:
@@ -149,7 +149,7 @@ def given_up_on_error(standby: Standby) -> Iterator[None]:
 def finish(
     client: Client,
     standby: Standby,
-    point: BackupPoint | None,
+    point: RestorePoint | None,
     revivals: list[str],
     retrier: Retrier,
     events: BackupEvents,

@@ -35,13 +35,13 @@ from ..retrier import Retrier
 from ..workers import BackupEvents
 from .copied_access import plan_access
 from .listings import TimelineReader
-from .modes import StandbyPosition, WholePoint, position_of
+from .modes import StandbyPosition, WholeRestorePoint, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 from .series import newest_points, point_named
 from .spool import Spool
 from .standby import Standby
-from .states import PointChain, check_is_recent
+from .states import RestorePointChain, check_is_recent
 from .tickets import FreezeTicket
 
 LATE_POINT_MS_MAX = 5_000
@@ -69,8 +69,8 @@ class PromotionPlan:
 class PromotionTarget(NamedTuple):
     """A restore point, and the changes that lead there. `restores` has the progress records among them."""
 
-    point: BackupPoint
-    changes: Spool | PointChain
+    point: RestorePoint
+    changes: Spool | RestorePointChain
     restores: dict[bytes, bytes]
 
 
@@ -186,7 +186,7 @@ class PromotionPlanner:
         is_past = position.reached_marker > self._ticket.marker
         return self._target_at(standby, destination, position.reached_ms if is_past else self._ticket.created_ms)
 
-    def _check_ticket(self, point: BackupPoint | WholePoint | None) -> None:
+    def _check_ticket(self, point: RestorePoint | WholeRestorePoint | None) -> None:
         if self._ticket is None:
             return
         when = time_text(self._ticket.created_ms)
@@ -268,7 +268,7 @@ class PromotionPlanner:
             warnings=tuple(warnings),
         )
 
-    def _revived_tokens(self, position: StandbyPosition, point: BackupPoint) -> dict[str, str]:
+    def _revived_tokens(self, position: StandbyPosition, point: RestorePoint) -> dict[str, str]:
         """The tokens of a restore point that were revoked since, in the standby or the source, with their users."""
         present = self.retrier.call(self._client.admin.list_access)
         caller = self.retrier.call(self._client.whoami).user
@@ -292,21 +292,21 @@ def revival_texts(revived_tokens: dict[str, str]) -> list[str]:
     ]
 
 
-def readable_points(destination: BackupDestination, *passed_over: type[BackupError]) -> Iterator[BackupPoint]:
+def readable_points(destination: BackupDestination, *passed_over: type[BackupError]) -> Iterator[RestorePoint]:
     """The restore points, the newest first, without those that raise one of the errors `passed_over`."""
     for file in newest_points(destination):
         with suppress(*passed_over):
             yield file.read()
 
 
-def check_source(point: BackupPoint, position: StandbyPosition) -> BackupPoint:
+def check_source(point: RestorePoint, position: StandbyPosition) -> RestorePoint:
     """Refuse a restore point of another source. If the source's id is lost, `read_changes` refuses it with advice."""
     if position.source_id not in ("", point.cluster_id):
         raise RestoreRefused(f"{point.name} belongs to a different cluster than the source of this standby")
     return point
 
 
-def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents | None = None) -> BackupPoint:
+def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents | None = None) -> RestorePoint:
     reader = TimelineReader(destination)
     state, _, warnings = reader.choose(at_ms, only_points=True)
     for warning in warnings:

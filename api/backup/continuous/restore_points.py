@@ -14,8 +14,8 @@ from ringhold.ring.hashing import check_partition_count
 
 from ..contents import (
     CHUNK_DECODER,
-    POINT_FILE,
-    POINT_NAME,
+    RESTORE_POINT_FILE,
+    RESTORE_POINT_NAME,
     SERIES_HEAD,
     TIME_MS_MAX,
     Amount,
@@ -27,17 +27,17 @@ from ..contents import (
     BackupManifest,
     BackupOrigin,
     BackupSegment,
-    PointName,
+    RestorePointName,
 )
 from ..errors import BackupDamaged
 
-OWN_FILE = re.compile(rf"({SERIES_HEAD}|{POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
+OWN_FILE = re.compile(rf"({SERIES_HEAD}|{RESTORE_POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
 
 MERGED_CHUNK = 999_999_999
 """The number of the change file with the net effect of a series up to its point."""
 
 
-class PointId(NamedTuple):
+class RestorePointId(NamedTuple):
     """The parsed name of a restore point. `chunks` is the number of its change files."""
 
     series: str
@@ -46,9 +46,9 @@ class PointId(NamedTuple):
     chunks: int
 
     @classmethod
-    def parse(cls, name: str) -> "PointId":
+    def parse(cls, name: str) -> "RestorePointId":
         """Parse the name of a restore point. Raises BackupDamaged."""
-        found = POINT_NAME.fullmatch(name)
+        found = RESTORE_POINT_NAME.fullmatch(name)
         if found is None:
             raise BackupDamaged(f"{name!r} is not the name of a restore point")
         return cls(found[1], *map(int, found.groups()[1:]))
@@ -58,9 +58,11 @@ class PointId(NamedTuple):
         return f"{self.series}/{self.number:06}-{self.created_ms:013}-{self.chunks}.point"
 
 
-def points_among(series_id: str, names: Iterable[str]) -> list[PointId]:
+def points_among(series_id: str, names: Iterable[str]) -> list[RestorePointId]:
     """The restore points among the file names of a series, the oldest first."""
-    return sorted(PointId(series_id, *map(int, each.groups())) for each in map(POINT_FILE.fullmatch, names) if each)
+    return sorted(
+        RestorePointId(series_id, *map(int, each.groups())) for each in map(RESTORE_POINT_FILE.fullmatch, names) if each
+    )
 
 
 class SeriesSummary(NamedTuple):
@@ -76,7 +78,7 @@ class SeriesHead(msgspec.Struct, frozen=True):
     cluster_id: str
     base: BackupId
     journal: bytes
-    previous: PointName | None
+    previous: RestorePointName | None
     since: Amount
     witnessed: tuple[bytes, ...] | None = None
     """The random tags of the snapshots after `since` that all partitions know. 0.3.0 omits this and later fields."""
@@ -98,7 +100,7 @@ class SeriesHead(msgspec.Struct, frozen=True):
         return is_of_cluster and self.since <= backup.marker
 
 
-class PointSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class RestorePointSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A partition at a restore point. It has `lasting` records without a TTL; its journal continues at `interval`."""
 
     clock_ms: Amount
@@ -115,18 +117,18 @@ class PlannedMove(NamedTuple):
     with_users: bool
 
 
-class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
+class RestorePoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A restore point, whose files have each record that has changed between the markers `since` and `marker`.
 
     The `journal` began with the backup `base`, at `base_marker`. `previous` is the restore point at `since`, if any.
     """
 
-    name: PointName
+    name: RestorePointName
     cluster_id: str
     base: BackupId
     base_marker: Amount
     journal: bytes
-    previous: PointName | None
+    previous: RestorePointName | None
     since: Amount
     marker: Amount
     every_ms: Amount
@@ -139,7 +141,7 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     unready: tuple[str, ...]
     """The indexes that were being built or had failed."""
     access: ArchivedAccess
-    segments: tuple[PointSegment, ...]
+    segments: tuple[RestorePointSegment, ...]
 
     def __post_init__(self) -> None:
         check_partition_count(len(self.segments))

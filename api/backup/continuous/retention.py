@@ -22,7 +22,7 @@ from ..origins import readable_manifest
 from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, describe_backup, list_backups
 from ..workers import parallel_map
 from .listings import TimelineReader
-from .restore_points import PointId, SeriesHead, SeriesSummary
+from .restore_points import RestorePointId, SeriesHead, SeriesSummary
 from .series import series_named
 from .timeline import Series, State
 
@@ -30,7 +30,7 @@ CHECKED_SERIES = 4
 """How many of the newest series a quick list checks for missing files. Each costs S3 a listing of 900 files."""
 
 
-class PointRun(NamedTuple):
+class RestorePointRun(NamedTuple):
     """A run of consecutive restore points that can be restored. Unless it `follows_gap`, it continues the last run."""
 
     points: int
@@ -55,7 +55,7 @@ class ListedSeries:
     size: int
     written_s: float
     problem: str
-    restorable: tuple[PointRun, ...] = ()
+    restorable: tuple[RestorePointRun, ...] = ()
     is_checked: bool = True
 
 
@@ -79,7 +79,9 @@ def list_series(
 def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSeries]:
     """Describes these series. Lists the files only of those that the next head does not summarize (in `before`)."""
     heads = [each.head for each in reader.series.values() if each.head]
-    summaries = {PointId.parse(each.previous).series: each.before for each in heads if each.previous and each.before}
+    summaries = {
+        RestorePointId.parse(each.previous).series: each.before for each in heads if each.previous and each.before
+    }
     reader.list_files(each for each in ids if each not in summaries)
     states: dict[str, list[State]] = {}
     for state in reader.timeline.states:
@@ -88,7 +90,7 @@ def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSe
     described = []
     for series in (reader.series[each] for each in ids):
         own = states.get(series.id, [])
-        previous = PointId.parse(series.head.previous) if series.head and series.head.previous else None
+        previous = RestorePointId.parse(series.head.previous) if series.head and series.head.previous else None
         follows_gap = not previous or not any(each.point == previous and each.bases for each in states[previous.series])
         problem = next(problems_of(series, own, previous, reader.series), "")
         if not series.is_listed:
@@ -111,7 +113,7 @@ def as_listed(series: Series, states: Sequence[State], problem: str, *, follows_
         written_s=series.written_s,
         problem=problem,
         restorable=tuple(
-            PointRun(len(run), run[0].created_ms, run[-1].created_ms, follows_gap or run[0] is not states[0])
+            RestorePointRun(len(run), run[0].created_ms, run[-1].created_ms, follows_gap or run[0] is not states[0])
             for run in runs
         ),
     )
@@ -122,7 +124,7 @@ def as_summarized(
 ) -> ListedSeries:
     """Describes a series without listing its files, from the summary in the head of the next series."""
     assert last.point is not None
-    run = PointRun(last.point.number + 1, summary.first_ms, last.created_ms, follows_gap)
+    run = RestorePointRun(last.point.number + 1, summary.first_ms, last.created_ms, follows_gap)
     return ListedSeries(
         id=series.id,
         head=series.head,
@@ -138,7 +140,7 @@ def as_summarized(
 
 
 def problems_of(
-    series: Series, states: Sequence[State], previous: PointId | None, others: Mapping[str, Series]
+    series: Series, states: Sequence[State], previous: RestorePointId | None, others: Mapping[str, Series]
 ) -> Iterator[str]:
     if series.problem and series.points:
         yield series.problem

@@ -7,11 +7,11 @@ archivers that overlap can't mix their files, and a missing restore point has a 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from ..contents import POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, ArchivedRecord
+from ..contents import RESTORE_POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, ArchivedRecord
 from ..destination import BackupDestination, DirectoryFiles
 from ..errors import BackupDamaged
 from ..stores import StoredFile
-from .restore_points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, points_among
+from .restore_points import OWN_FILE, RestorePoint, RestorePointId, SeriesHead, decode_changes, points_among
 
 
 class SeriesFiles(DirectoryFiles):
@@ -24,9 +24,11 @@ class SeriesFiles(DirectoryFiles):
     def stored(self) -> list[StoredFile]:
         return sorted(each for each in self._store.files(self.id) if OWN_FILE.fullmatch(each.name))
 
-    def points(self) -> list["PointFile"]:
+    def points(self) -> list["RestorePointFile"]:
         """The restore points of the series, the oldest first."""
-        return [PointFile(self, *each[1:]) for each in points_among(self.id, (file.name for file in self.stored()))]
+        return [
+            RestorePointFile(self, *each[1:]) for each in points_among(self.id, (file.name for file in self.stored()))
+        ]
 
     def changes(self, name: str) -> list[ArchivedRecord]:
         content = self.read(name)
@@ -40,8 +42,8 @@ class SeriesFiles(DirectoryFiles):
         self._store.remove(self.id, [SERIES_HEAD])
 
 
-class PointFile(NamedTuple):
-    """The file of one restore point, with the fields of its PointId. Its methods raise BackupError."""
+class RestorePointFile(NamedTuple):
+    """The file of one restore point, with the fields of its RestorePointId. Its methods raise BackupError."""
 
     series: SeriesFiles
     number: int
@@ -54,10 +56,10 @@ class PointFile(NamedTuple):
 
     @property
     def name(self) -> str:
-        return PointId(self.series.id, *self[1:]).name
+        return RestorePointId(self.series.id, *self[1:]).name
 
-    def read(self) -> BackupPoint:
-        point = self.series.read_document(self.file_name, BackupPoint)
+    def read(self) -> RestorePoint:
+        point = self.series.read_document(self.file_name, RestorePoint)
         if point is None:
             raise BackupDamaged(f"{self.name} is missing")
         if point.name != self.name:
@@ -74,18 +76,18 @@ def series_ids(destination: BackupDestination) -> list[str]:
     return sorted(filter(SERIES_ID.fullmatch, destination.store.directories()))
 
 
-def point_named(destination: BackupDestination, name: str) -> PointFile:
-    point = PointId.parse(name)
-    return PointFile(series_named(destination, point.series), *point[1:])
+def point_named(destination: BackupDestination, name: str) -> RestorePointFile:
+    point = RestorePointId.parse(name)
+    return RestorePointFile(series_named(destination, point.series), *point[1:])
 
 
-def newest_points(destination: BackupDestination) -> Iterator[PointFile]:
+def newest_points(destination: BackupDestination) -> Iterator[RestorePointFile]:
     """All restore points, the newest first."""
     for series_id in reversed(series_ids(destination)):
         yield from reversed(series_named(destination, series_id).points())
 
 
-def newest_point_after(destination: BackupDestination, name: str) -> PointFile | None:
+def newest_point_after(destination: BackupDestination, name: str) -> RestorePointFile | None:
     """The newest restore point, if it is later than `name`. This takes one request, so it suits a poll."""
-    newest = max(filter(POINT_NAME.fullmatch, destination.store.names_after(SERIES_PREFIX, name)), default=name)
+    newest = max(filter(RESTORE_POINT_NAME.fullmatch, destination.store.names_after(SERIES_PREFIX, name)), default=name)
     return point_named(destination, newest) if newest > name else None

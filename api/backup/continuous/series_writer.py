@@ -6,7 +6,7 @@ from ...limits import MIB
 from ..contents import RECORD_ENCODER, SERIES_HEAD, SERIES_PREFIX, ArchivedRecord, encode_chunk
 from ..creating import CHUNK_BYTES, next_id
 from ..destination import BackupDestination
-from .restore_points import MERGED_CHUNK, BackupPoint, PointId, SeriesHead, SeriesSummary, changes_name
+from .restore_points import MERGED_CHUNK, RestorePoint, RestorePointId, SeriesHead, SeriesSummary, changes_name
 from .series import series_ids, series_named
 
 SERIES_FILES = 900
@@ -61,9 +61,9 @@ class SeriesWriter:
         """Write the remaining changes once the threads have ended, and return the name of the restore point."""
         if self._records:
             self._write(*self._take_chunk())
-        return PointId(self.id, self.points, created_ms, self._chunks).name
+        return RestorePointId(self.id, self.points, created_ms, self._chunks).name
 
-    def write_point(self, point: BackupPoint) -> None:
+    def write_point(self, point: RestorePoint) -> None:
         self._size += self._files.write_document(point.name.partition("/")[2], point)
         self._first_ms = self._first_ms or point.created_ms
         self._room -= 1 + self._chunks

@@ -68,7 +68,7 @@ def stop_following(
         if journal := slots.get(name):
             calls.end_journal(journal)
         calls.record_point(0, slot=name)  # the time 0 removes the slot
-    # The cluster can't tell an archiver that has just ended from one that waits for its next point.
+    # The cluster can't tell an archiver that has just ended from one that waits for its next restore point.
     (events or BackupEvents()).note("warning: a `follow` that still runs gets its slot back: end it, and repeat this")
 
 

@@ -50,11 +50,11 @@ from .changes import changes_since
 from .copied_access import plan_access, united
 from .copied_indexes import CopiedIndexes, digest_of, ready_indexes
 from .listings import TimelineReader
-from .modes import StandbyPosition, WholePoint, next_mode
+from .modes import StandbyPosition, WholeRestorePoint, next_mode
 from .moments import time_text
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 from .spool import Spool
-from .states import PointChain, chain_to, is_live
+from .states import RestorePointChain, chain_to, is_live
 
 PROBLEMS_MAX = 20
 
@@ -122,7 +122,7 @@ class Standby:
 
         return self._retrier.call(attempt)
 
-    def has(self, point: BackupPoint) -> bool:
+    def has(self, point: RestorePoint) -> bool:
         """Whether the standby has completely applied this restore point or a later one."""
         whole = self.position.exact_point
         return whole is not None and whole.journal == point.journal and whole.marker >= point.marker
@@ -130,11 +130,11 @@ class Standby:
     def read_changes(
         self,
         destination: BackupDestination,
-        point: BackupPoint,
+        point: RestorePoint,
         *,
         may_go_back: bool = False,
         observe: Observer = lambda _batch: None,
-    ) -> Spool | PointChain:
+    ) -> Spool | RestorePointChain:
         """Read the changes since the last complete restore point (a Spool), or else the whole state (a chain).
 
         `observe` gets the records in batches, and some twice if a backup is damaged. The standby is not changed.
@@ -169,14 +169,14 @@ class Standby:
             self._events.note(f"no intact restore points follow {time_text(whole.created_ms)}: comparing all records")
         return chain
 
-    def _verified(self, point: BackupPoint, observe: Observer, chain: PointChain) -> PointChain:
+    def _verified(self, point: RestorePoint, observe: Observer, chain: RestorePointChain) -> RestorePointChain:
         chain.pin()
         self._check_limits(
             point, (each for _, records in chain.verified_segments(self._events) for each in records), observe
         )
         return chain
 
-    def _check_limits(self, point: BackupPoint, records: Iterable[ArchivedRecord], observe: Observer) -> None:
+    def _check_limits(self, point: RestorePoint, records: Iterable[ArchivedRecord], observe: Observer) -> None:
         selection = self._selection(point)
         limits = LimitCheck()
         for batch in in_batches(records):
@@ -184,10 +184,10 @@ class Standby:
             limits.observe(live_among(batch, selection))
         self._retrier.call(limits.ask, self._client)
 
-    def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
+    def apply(self, point: RestorePoint, changes: Spool | RestorePointChain) -> None:
         """Write a restore point to the standby. Every part can be repeated, also for a later restore point."""
         self.position = self.position.applying(point)
-        if isinstance(changes, PointChain):
+        if isinstance(changes, RestorePointChain):
             self.position = self.position.with_unknown_records()
         self.save()
         self._raise_revisions(point)
@@ -195,7 +195,7 @@ class Standby:
         missing_quotas = self._copy_quotas(point)
         problems += missing_quotas
         self.indexes.drop_others(point)
-        if isinstance(changes, PointChain):
+        if isinstance(changes, RestorePointChain):
             self._copy_state(point, changes)
         else:
             self._copy(point, changes, changes.count, lambda: None)
@@ -205,7 +205,7 @@ class Standby:
         for problem in problems:
             if problem not in self.position.problems:
                 self._events.note(f"warning: {problem}")
-        whole = WholePoint(
+        whole = WholeRestorePoint(
             name=point.name,
             journal=point.journal,
             marker=point.marker,
@@ -219,10 +219,10 @@ class Standby:
         self.position = self.position.applied(whole, problems)
         self.save()
 
-    def _selection(self, point: BackupPoint) -> Selection:
+    def _selection(self, point: RestorePoint) -> Selection:
         return Selection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
 
-    def _raise_revisions(self, point: BackupPoint) -> None:
+    def _raise_revisions(self, point: RestorePoint) -> None:
         """Keep the standby's versions above the source's, so that none is issued twice after a promotion."""
         highest = max(each.revision for each in point.segments)
         if self.position.revision_floor < highest + VERSIONS_AHEAD:
@@ -232,7 +232,7 @@ class Standby:
             self._retrier.call(self._calls.prepare_restore, [0])
             self.position = self.position.raised_to(floor)
 
-    def _copy_state(self, point: BackupPoint, chain: PointChain) -> None:
+    def _copy_state(self, point: RestorePoint, chain: RestorePointChain) -> None:
         """Write the differences between a snapshot of the standby (an `instant`) and the source's whole state."""
         call = self._retrier.call
         own = call(begin_snapshot, self._client)
@@ -257,7 +257,7 @@ class Standby:
             instant.end()
 
     def _copy(
-        self, point: BackupPoint, changes: Iterable[ArchivedRecord], total: int, keep: Callable[[], None]
+        self, point: RestorePoint, changes: Iterable[ArchivedRecord], total: int, keep: Callable[[], None]
     ) -> None:
         def tick(written: int) -> None:
             keep()
@@ -274,7 +274,7 @@ class Standby:
         )
         copier.copy(changes, self.mode.step, self.save)
 
-    def _copy_access(self, point: BackupPoint) -> list[str]:
+    def _copy_access(self, point: RestorePoint) -> list[str]:
         """Copy users, roles and tokens, and return the problems. They must not keep records from being copied."""
         call = self._retrier.call
         admin = self._client.admin
@@ -292,7 +292,7 @@ class Standby:
         self.position = self.position.with_access(plan.copied, has_users=bool(caller and point.access.users))
         return plan.problems
 
-    def _copy_quotas(self, point: BackupPoint) -> list[str]:
+    def _copy_quotas(self, point: RestorePoint) -> list[str]:
         """Copy the quotas, and return the problems. Quotas take effect when the standby is promoted."""
         if point.access.quotas is None or not (point.access.quotas or self.position.quotas):
             return []

@@ -17,7 +17,7 @@ from .changes import ChangesReader
 from .listings import TimelineReader
 from .moments import LATEST_MS, time_text
 from .pacing import BEHIND_MS_MAX
-from .restore_points import BackupPoint, PointId
+from .restore_points import RestorePoint, RestorePointId
 from .series import point_named
 from .spool import Spool
 from .timeline import EARLY_MS_MAX, doubts_about
@@ -25,10 +25,10 @@ from .timeline import EARLY_MS_MAX, doubts_about
 Note = Callable[[str], object]
 
 
-class PointChain(BackupChain):
+class RestorePointChain(BackupChain):
     """A base backup plus the changes from restore point `first` to the one that `inventory` describes."""
 
-    def __init__(self, *, reader: TimelineReader, base: BackupChain, point: BackupPoint) -> None:
+    def __init__(self, *, reader: TimelineReader, base: BackupChain, point: RestorePoint) -> None:
         manifest = base.inventory.manifest
         self._base = base
         self.links = base.links
@@ -127,18 +127,18 @@ def check_is_recent(created_ms: int, at_ms: int, *, every_ms: int) -> None:
 
 def chain_to(
     reader: TimelineReader,
-    point: BackupPoint,
+    point: RestorePoint,
     note: Note,
     *,
     backup_id: str | None = None,
     on_base: Callable[[BackupChain], object] = BackupChain.pin,
-    check: Callable[[PointChain], object] = lambda _chain: None,
-) -> PointChain:
+    check: Callable[[RestorePointChain], object] = lambda _chain: None,
+) -> RestorePointChain:
     """The state at a restore point, from the best base that is readable and passes `check`. Raises BackupError.
 
     `on_base` is called before the restore points are read. They are not pruned as long as their base stays.
     """
-    name = PointId.parse(point.name)
+    name = RestorePointId.parse(point.name)
     bases = reader.bases_of(name, backup_id)
     failures: list[BackupError] = []
     for base in bases:
@@ -151,7 +151,7 @@ def chain_to(
         except (BackupDamaged, WrongBackupKey) as error:
             failures.append(error)
             continue
-        chain = PointChain(reader=reader, base=backups, point=point)  # its damage would stop every base
+        chain = RestorePointChain(reader=reader, base=backups, point=point)  # its damage would stop every base
         try:
             check_is_before(backups.inventory, chain.first)
             check(chain)
@@ -174,7 +174,7 @@ def complete_chain(destination: BackupDestination, backup_id: str) -> BackupChai
     return chain
 
 
-def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
+def check_is_before(base: BackupInventory, point: RestorePoint) -> None:
     """Check that the base precedes the restore point, by fields that the key protects, unlike those of the heads."""
     manifest = base.manifest
     if len(base.segments) != len(point.segments):

@@ -9,7 +9,7 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from ..errors import InvalidBackupOptions
-from .restore_points import BackupPoint
+from .restore_points import RestorePoint
 
 TICKET = re.compile(r"([0-9a-f]{16}(?:-[0-9]{1,19}){2}(?:-[0-9]{1,13}){4})-([0-9a-f]{4})")
 """The fields of FreezeTicket in their order, joined by hyphens, and a checksum."""
@@ -35,7 +35,7 @@ class FreezeTicket(NamedTuple):
     log_time_ms: int
 
     @classmethod
-    def of(cls, point: BackupPoint, source_time: SourceTime) -> "FreezeTicket":
+    def of(cls, point: RestorePoint, source_time: SourceTime) -> "FreezeTicket":
         return cls(short_hash(point.cluster_id), point.frozen_step, point.marker, point.created_ms, *source_time)
 
     @classmethod
@@ -55,7 +55,7 @@ class FreezeTicket(NamedTuple):
     def is_from(self, cluster_id: str) -> bool:
         return self.source == short_hash(cluster_id)
 
-    def earliest_ms_of(self, point: BackupPoint) -> int:
+    def earliest_ms_of(self, point: RestorePoint) -> int:
         """The earliest time at which a later restore point was taken. Log time never runs faster than real time."""
         if self.partition >= len(point.segments):
             raise InvalidBackupOptions("the ticket names a partition that the source lacks")

@@ -16,7 +16,7 @@ from ..contents import BackupManifest
 from ..errors import BackupDamaged, BackupNotFound, InvalidBackupOptions
 from ..origins import has_replaced
 from .moments import LATEST_MS, time_text
-from .restore_points import PointId, SeriesHead
+from .restore_points import RestorePointId, SeriesHead
 
 EARLY_MS_MAX = 60_000
 """How much older than the time that was asked for a state may be, beyond the interval of its restore points."""
@@ -32,7 +32,7 @@ class Series:
 
     id: str
     head: SeriesHead | None
-    points: Sequence[PointId] = ()
+    points: Sequence[RestorePointId] = ()
     missing: Mapping[int, str] = field(default_factory=dict)
     problem: str = ""
     is_listed: bool = True
@@ -47,7 +47,7 @@ class Listing:
     place: str
     backups: Sequence[BackupManifest]
     series: Sequence[Series]
-    markers: Mapping[PointId, int] = field(default_factory=dict)
+    markers: Mapping[RestorePointId, int] = field(default_factory=dict)
 
 
 class Base(NamedTuple):
@@ -69,7 +69,7 @@ class State(NamedTuple):
 
     created_ms: int
     backup: BackupManifest | None = None
-    point: PointId | None = None
+    point: RestorePointId | None = None
     head: SeriesHead | None = None
     bases: tuple[Base, ...] = ()
     problem: str = ""
@@ -115,7 +115,7 @@ class Timeline:
             raise BackupDamaged(f"{following.hole}; {advice}")
         return ChosenState(state, following, warnings)
 
-    def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
+    def bases_of(self, point: RestorePointId, backup_id: str | None = None) -> list[Base]:
         """The backups from which a point can be restored, the best first. Raises BackupError if there is none."""
         state = self.state_of(point)
         if not state.bases:
@@ -127,7 +127,7 @@ class Timeline:
             raise InvalidBackupOptions(f"the restore point {point.name} does not continue backup {backup_id}")
         return sorted(bases, key=lambda each: (not each.is_proven, each.has_lost_head or is_suspect(each, point)))
 
-    def state_of(self, point: PointId) -> State:
+    def state_of(self, point: RestorePointId) -> State:
         """The state of a restore point. Raises BackupDamaged if it is missing."""
         for state in reversed(self.states):
             if state.point == point:
@@ -185,12 +185,12 @@ class Timeline:
         }
 
 
-def is_suspect(base: Base, point: PointId) -> bool:
+def is_suspect(base: Base, point: RestorePointId) -> bool:
     """Whether markers and times contradict each other. Either a clock is wrong, or the markers have gone back."""
     return not base.is_proven and base.manifest.created_ms > point.created_ms
 
 
-def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterator[str]:
+def doubts_about(chosen: Base, bases: Sequence[Base], point: RestorePointId) -> Iterator[str]:
     """The doubts about a restore of the point from `chosen`, which is the first of `bases` that could be read."""
     if_copied = "If the source was rolled back to disk snapshots"
     if not chosen.is_proven:
@@ -242,9 +242,9 @@ def state_at_time(states: Sequence[State], at_ms: int) -> tuple[State | None, li
 
 def timeline_of(listing: Listing) -> Timeline:
     """Places each backup among the restore points, and finds the bases of each restore point."""
-    line = PointLine(listing)
+    line = RestorePointLine(listing)
     placed: dict[int, list[BackupManifest]] = {}
-    new_bases: dict[PointId, list[Base]] = {}
+    new_bases: dict[RestorePointId, list[Base]] = {}
     bases: dict[str, list[Base]] = {}
     position = 0
     for backup in listing.backups:
@@ -286,29 +286,29 @@ def set_aside_replaced_points(states: list[State], backup: BackupManifest) -> No
 
 
 class SeriesSpan(NamedTuple):
-    """A series, and the positions of its restore points in a PointLine."""
+    """A series, and the positions of its restore points in a RestorePointLine."""
 
     series: Series
     head: SeriesHead
     positions: range
 
 
-class PointLine:
+class RestorePointLine:
     """All restore points in the order of their series and numbers, with the missing ones that a later series names."""
 
     def __init__(self, listing: Listing) -> None:
         self.series = {each.id: each for each in listing.series}
         self._markers = dict(listing.markers)
-        self._continued_at: dict[str, PointId] = {}
+        self._continued_at: dict[str, RestorePointId] = {}
         for series_id in sorted(self.series, reverse=True):
             series = self.series[series_id]
             if series.head and series.head.previous:
-                previous = PointId.parse(series.head.previous)
+                previous = RestorePointId.parse(series.head.previous)
                 self._markers[previous] = series.head.since
                 self._add_named(previous)
                 if series.points:
                     self._continued_at.setdefault(previous.series, previous)
-        self._points: list[PointId] = []
+        self._points: list[RestorePointId] = []
         self._spans: list[SeriesSpan] = []
         for _, series in sorted(self.series.items()):
             start = len(self._points)
@@ -316,13 +316,13 @@ class PointLine:
             if series.head and series.points:
                 self._spans.append(SeriesSpan(series, series.head, range(start, len(self._points))))
 
-    def _add_named(self, point: PointId) -> None:
+    def _add_named(self, point: RestorePointId) -> None:
         series = self.series.get(point.series) or Series(id=point.series, head=None)
         if point not in series.points:
             missing = {**series.missing, point.number: f"{point.name} is missing"} if series.is_listed else {}
             self.series[series.id] = replace(series, points=sorted([*series.points, point]), missing=missing)
 
-    def place(self, backup: BackupManifest, earliest: int) -> tuple[int, list[tuple[PointId | None, Base]]]:
+    def place(self, backup: BackupManifest, earliest: int) -> tuple[int, list[tuple[RestorePointId | None, Base]]]:
         """Returns the number of restore points before a backup, and the points from which on it is a base.
 
         `earliest` is the position of the previous backup. Without a head that names the backup, the range from `low` to
@@ -334,7 +334,7 @@ class PointLine:
         high = next((span.start for _, head, span in self._spans if head.base >= backup.id), len(self._points))
         before = [each for each in self._spans if each.positions.stop <= high]
         # The number of points known to precede the backup.
-        stored = bisect_right(self._points, PointId.parse(backup.after)) if backup.after else 0
+        stored = bisect_right(self._points, RestorePointId.parse(backup.after)) if backup.after else 0
         replaced = [span.stop for _, head, span in before if has_replaced(backup, head.cluster_id, head.base)]
         low = min(high, max([earliest, stored, *replaced]))
         # Only the journal that began last can have been running.
@@ -359,7 +359,7 @@ class PointLine:
     def _by_time(self, backup: BackupManifest, low: int, high: int) -> int:
         return next((at for at in range(low, high) if self._points[at].created_ms >= backup.created_ms), high)
 
-    def states(self, new_bases: Mapping[PointId, Sequence[Base]]) -> Iterator[State]:
+    def states(self, new_bases: Mapping[RestorePointId, Sequence[Base]]) -> Iterator[State]:
         """The state of each restore point. A point inherits the bases of its predecessor, unless a file is missing."""
         named: dict[str | None, State] = {}
         for _, series in sorted(self.series.items()):
@@ -389,6 +389,6 @@ class PointLine:
                 yield state
 
 
-def first_of(series: Series) -> PointId | None:
+def first_of(series: Series) -> RestorePointId | None:
     """The point that stands for the beginning of a series. None if that is missing."""
     return None if series.is_listed and series.points[0].number else series.points[0]

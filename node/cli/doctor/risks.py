@@ -19,7 +19,7 @@ from .findings import DAY_S, Finding
 BACKUP_AGE_S_MAX = 2 * DAY_S
 """As in the alert RingholdBackupOverdue."""
 
-POINT_AGE_S_MAX = 300
+RESTORE_POINT_AGE_S_MAX = 300
 """As in the alerts RingholdContinuousBackupLagging and RingholdStandbyLagging."""
 
 TOLERANT_REPLICAS_MIN = 3
@@ -60,13 +60,13 @@ def judge_slot(name: str, age_s: float) -> Finding:
         f"If you have stopped it for good, run `ringhold backup follow --stop --slot {shlex.quote(name)}`."
     )
     message = f"the last restore point of slot {name} is {uptime_text(max(0, age_s))} old"
-    return Finding("ok", "backups", message, advice if age_s > POINT_AGE_S_MAX else "")
+    return Finding("ok", "backups", message, advice if age_s > RESTORE_POINT_AGE_S_MAX else "")
 
 
 def judge_standby(lag_s: float) -> Finding:
     advice = "Check that `ringhold backup restore --follow` is running, and `ringhold backup follow` for the source."
     message = f"this standby is {uptime_text(max(0, lag_s))} behind its source"
-    return Finding("ok", "backups", message, advice if lag_s > POINT_AGE_S_MAX else "")
+    return Finding("ok", "backups", message, advice if lag_s > RESTORE_POINT_AGE_S_MAX else "")
 
 
 def check_tokens(status: ClusterStatus) -> Iterator[Finding]:

@@ -30,7 +30,7 @@ from ...state.own_records.rebuilt_engine import LOST_DISKS_PAGE
 from ...state.raft.configuration import is_quorum
 from ...state.statemachine.dedupe import NEARLY_FULL_RATIO
 from ...state.storage.replica_records import GONE
-from ..backups.last_backup import reported_points
+from ..backups.last_backup import reported_restore_points
 from ..rebalance.healer import encode_healing
 from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, split_off_excused
 from ..rebalance.hostnames import with_hostname_hint
@@ -577,7 +577,7 @@ def restore_problems(report: ClusterReport) -> Iterator[Problem]:
 
 
 def mode_problems(report: ClusterReport) -> Iterator[Problem]:
-    points = reported_points(report.descriptions.values())
+    points = reported_restore_points(report.descriptions.values())
     read_only = sum(each.read_only_partitions for each in report.descriptions.values())
     if points is not None and points.standby_point_ms:
         yield HEALTHY, "STANDBY", "this cluster is a standby: it serves reads, and refuses writes"

@@ -20,7 +20,7 @@ from ...state.statemachine.modes import READ_ONLY_MODES
 from ...state.statemachine.records import RecordStateMachine
 from ...state.storage.checksums import Damaged
 from ...state.storage.engine import Reader
-from ..backups.last_backup import journal_bytes, last_backup, last_points
+from ..backups.last_backup import journal_bytes, last_backup, last_restore_points
 from ..backups.unfinished import find_unfinished_restores
 from .change_history import led_history
 from .status import find_unhealthy_replicas
@@ -121,7 +121,7 @@ def describe_node(
         fullest_outcomes_user=fullest.user,
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
-        continuous_backup=last_points(groups).SerializeToString(),
+        continuous_backup=last_restore_points(groups).SerializeToString(),
         history=led_history(groups, replication.replica_set.engine).SerializeToString(),
         journal_bytes=journal_bytes(states),
         read_only_partitions=sum(state.mode.kind in READ_ONLY_MODES for state in states),

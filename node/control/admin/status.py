@@ -27,7 +27,7 @@ from ...requests.router.scatter import ask_nodes
 from ...state.own_records.rebuilt_engine import RebuiltEngine
 from ...state.own_records.topology_store import TopologyStore
 from ...state.storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
-from ..backups.last_backup import newest_backup, reported_points
+from ..backups.last_backup import newest_backup, reported_restore_points
 from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
 from .change_history import cluster_history
@@ -200,7 +200,7 @@ class ClusterStatusCollector:
             effective_replication_factor=min(report.working_replicas),
             feature_level=topology.effective_level,
             last_backup=newest_backup(descriptions.values()),
-            continuous_backup=reported_points(descriptions.values()),
+            continuous_backup=reported_restore_points(descriptions.values()),
             healing=report.healing,
             history=cluster_history(topology, descriptions.values()),
             system_voters=[node_name(topology, node_id) for node_id in topology.system_voters],

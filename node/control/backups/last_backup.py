@@ -47,7 +47,7 @@ def needs_backup(groups: Groups, topology: Topology | None) -> bool:
     )
 
 
-def last_points(groups: Groups) -> ContinuousBackup:
+def last_restore_points(groups: Groups) -> ContinuousBackup:
     """The last restore points, if this node leads the system group. A follower may not know of a promotion yet."""
     if SYSTEM_GROUP not in groups.led_groups:
         return ContinuousBackup()
@@ -78,7 +78,7 @@ def journal_bytes(states: Iterable[GroupState]) -> dict[str, int]:
     return sizes
 
 
-def reported_points(descriptions: Collection[DescribeReply]) -> ContinuousBackup | None:
+def reported_restore_points(descriptions: Collection[DescribeReply]) -> ContinuousBackup | None:
     encoded = next((each.continuous_backup for each in descriptions if each.continuous_backup), b"")
     if not encoded:
         return None

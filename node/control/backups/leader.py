@@ -64,7 +64,7 @@ class BackupLeader:
         self._proposals = replication.proposals
         self._holds = replication.proposals.holds
         self._replica_set = replication.replica_set
-        self._whole_point_awaited_until = 0.0
+        self._restore_point_awaited_until = 0.0
 
     async def hold(self, sent: Request) -> Reply:
         """Hold groups, and return when they have applied every command that came before."""
@@ -143,7 +143,9 @@ class BackupLeader:
             self._release_all(request.groups, request.number)
             abandon(markers)
         for group, partition in partitions.items():
-            partition.MergeFrom(point_in(outcomes[group]) if kept_from else self._kept_snapshot(group, request.instant))
+            partition.MergeFrom(
+                restore_point_in(outcomes[group]) if kept_from else self._kept_snapshot(group, request.instant)
+            )
             part.partitions.append(partition)
         if outlines:
             reply.ready_ids.extend(sorted(set.intersection(*(each.ids_in((READY,)) for each in outlines))))
@@ -178,8 +180,8 @@ class BackupLeader:
         else:
             now = self._context.clock.now()  # the system group notes that a reader wants the standby to pause
             if request.HasField("wants_whole_point_ms"):
-                self._whole_point_awaited_until = now + min(request.wants_whole_point_ms / 1000, AWAITED_S_MAX)
-            reply.is_whole_point_awaited = now < self._whole_point_awaited_until
+                self._restore_point_awaited_until = now + min(request.wants_whole_point_ms / 1000, AWAITED_S_MAX)
+            reply.is_whole_point_awaited = now < self._restore_point_awaited_until
             reply.journals_by_slot.update({each.name: each.journal for each in slots_in(machine.state)})
         return Reply(backup=reply)
 
@@ -256,7 +258,7 @@ def partition_in_mode(mode: GroupMode) -> PartitionAtInstant:
     return PartitionAtInstant(frozen_step=frozen_step, is_standby=mode.kind == GroupMode.KIND_STANDBY)
 
 
-def point_in(marker: Applied) -> PartitionAtInstant:
+def restore_point_in(marker: Applied) -> PartitionAtInstant:
     details = decode_outcome(marker.outcome).details
     if not details:
         raise RequestLost("a partition does not keep the journal")

@@ -29,7 +29,7 @@ from ...cluster.peers.unauthenticated_callers import UnauthenticatedCallers
 from ...cluster.replication.leader_transfer import BLOCKERS
 from ...control.admin.expiring_tokens import expiring_users_by_day
 from ...control.admin.replica_survey import ReplicaSurvey, survey_replicas
-from ...control.backups.last_backup import last_backup, last_points, needs_backup
+from ...control.backups.last_backup import last_backup, last_restore_points, needs_backup
 from ...control.rebalance.healer import Healer
 from ...control.rebalance.healing_forecast import HealingForecast
 from ...control.rebalance.healing_rules import BLOCKING_REASONS
@@ -384,7 +384,7 @@ class NodeCollector:
         is_needed = needs_backup(self._node.groups, self._node.topology_store.current)
         needed = "1 if the node leads records of a cluster that has users or was restored, and is no standby."
         yield gauge("ringhold_backup_needed", needed, int(is_needed))
-        points = last_points(self._node.groups)
+        points = last_restore_points(self._node.groups)
         oldest_ms = min((each.last_point_ms for each in points.slots), default=0)
         stored = "Unix time of the slowest slot's last restore point; 0 if none, or if not leading group 0."
         yield gauge("ringhold_last_point_timestamp_seconds", stored, oldest_ms / 1000)

@@ -26,7 +26,7 @@ INTERVALS_MAX = 64
 """A journal ends after this many unstored restore points. Its reader has a page of each interval in memory."""
 
 WITNESSED_MAX = 16
-"""A backup is no base for restore points if this many snapshots come before the next point. Each takes 16 bytes."""
+"""A backup is no base if this many snapshots come before the next restore point. Each takes 16 bytes."""
 
 TAG_BYTES = 8
 
@@ -89,8 +89,8 @@ class Journals:
         for journal in self._state.journals:
             end(journal)
 
-    def describe_point(self, command: BackupCommand) -> bytes:
-        """An encoded PartitionAtInstant, right after the marker of a point. No bytes if the journal is not kept."""
+    def describe_restore_point(self, command: BackupCommand) -> bytes:
+        """An encoded PartitionAtInstant, right after a restore point's marker. No bytes if the journal is not kept."""
         state = self._state
         if (journal := self.find(command.instant)) is None:
             return b""

@@ -26,7 +26,7 @@ def commit_mode(state: GroupState, mode: GroupMode) -> None:
 
 def set_cluster_mode(state: GroupState, mode: GroupMode) -> None:
     state.mode.CopyFrom(mode)
-    if mode.kind == GroupMode.KIND_STANDBY:  # nobody can follow it, so no alert should wait for a point
+    if mode.kind == GroupMode.KIND_STANDBY:  # nobody can follow it, so no alert should wait for a restore point
         state.last_point_ms = 0
         del state.slots[:]
 
@@ -40,7 +40,9 @@ def commit_slot(state: GroupState, slot: Slot) -> None:
         state.slots.remove(each)
     if not slot.last_point_ms:
         return
-    if not replaced:  # its archiver may have had the unnamed slot so far; any other one records its next point there
+    if (
+        not replaced
+    ):  # its archiver may have had the unnamed slot so far; any other one records its next restore point there
         state.last_point_ms = 0
     state.slots.append(slot)
     del state.slots[:-SLOTS_MAX]

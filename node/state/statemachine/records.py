@@ -687,8 +687,8 @@ class RecordStateMachine:
             self.journals.apply(command, staged)
         elif not raise_revision(self.state, command, self.history, staged):
             return None
-        is_point = command.marker.HasField("kept_from")
-        effects = encode_details(self.journals.describe_point(command)) if is_point else b""
+        is_restore_point = command.marker.HasField("kept_from")
+        effects = encode_details(self.journals.describe_restore_point(command)) if is_restore_point else b""
         return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
 
     def _adopt_recovered_modes(self, term: int) -> None:
@@ -699,7 +699,7 @@ class RecordStateMachine:
 
     def _adopt_mode(self, mode: GroupMode) -> None:
         adopt_mode(self.state, mode)
-        if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
+        if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its restore points could have half of a transaction
             self.journals.end_all()
 
     # Parsing each command only once

@@ -13,7 +13,7 @@ from support.virtual_time import virtual_time
 from ringhold.api.errors import ReadOnly, RingholdError
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply, Request
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
-from ringhold.node.control.backups.last_backup import reported_points
+from ringhold.node.control.backups.last_backup import reported_restore_points
 from ringhold.node.requests.router.failures import PEER_ERRORS
 from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 
@@ -60,7 +60,7 @@ async def altered_reply(handler: Any, choices: Choices, sent: Request) -> Reply:
 async def check(data: bytes) -> None:
     """Each call has a response or a known error. The node keeps answering writes, and has a status."""
     choices = Choices(data)
-    reported_points([DescribeReply(continuous_backup=data)])
+    reported_restore_points([DescribeReply(continuous_backup=data)])
     async with cluster(1) as made:
         node = made.node(0)
         beginning = pb2.BeginInstantRequest(request_id=bytes(16), begins_journal=True)

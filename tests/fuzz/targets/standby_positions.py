@@ -8,12 +8,18 @@ from fuzz.targets.backup_files import spliced
 from fuzz.targets.point_files import FIRST
 
 from ringhold.api.backup import InvalidBackupOptions, RestoreRefused
-from ringhold.api.backup.continuous.modes import CopiedAccess, StandbyPosition, WholePoint, next_mode, position_of
+from ringhold.api.backup.continuous.modes import (
+    CopiedAccess,
+    StandbyPosition,
+    WholeRestorePoint,
+    next_mode,
+    position_of,
+)
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.continuous.tickets import FreezeTicket
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 
-WHOLE = WholePoint(
+WHOLE = WholeRestorePoint(
     name=FIRST, journal=b"j", marker=2, created_ms=10, lasting=1, frozen_step=1, indexes_digest=b"d", unready=("n",)
 )
 TICKET = FreezeTicket("0" * 16, 1, 2, 10, 9, 0, 5)

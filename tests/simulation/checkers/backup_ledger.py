@@ -75,8 +75,8 @@ class BackupLedger:
             yield
 
     def _note_intervals(self, machine: Any, command: Any) -> None:
-        is_point = command is not None and command.marker.HasField("kept_from")
-        journal = machine.journals.find(command.instant) if is_point else None
+        is_restore_point = command is not None and command.marker.HasField("kept_from")
+        journal = machine.journals.find(command.instant) if is_restore_point else None
         if journal is not None and journal.current - command.marker.kept_from >= journals.INTERVALS_MAX:
             self.overgrown_journals.add(journal.id)
 

@@ -17,10 +17,10 @@ from support.backup_sources import PARTITIONS, Clock, ClockedStore, MemorySource
 
 from ringhold.api import backup
 from ringhold.api.backup import creating, pins, retention
-from ringhold.api.backup.contents import POINT_NAME
+from ringhold.api.backup.contents import RESTORE_POINT_NAME
 from ringhold.api.backup.continuous import following, pacing, series_writer
 from ringhold.api.backup.continuous.moments import LATEST_MS, parse_moment, time_ms_of
-from ringhold.api.backup.continuous.restore_points import MERGED_CHUNK, PointId
+from ringhold.api.backup.continuous.restore_points import MERGED_CHUNK, RestorePointId
 from ringhold.api.backup.continuous.series import newest_point_after
 from ringhold.api.backup.continuous.states import chain_at, check_no_later_points
 from ringhold.api.views.backups import backups_view
@@ -116,7 +116,7 @@ class Site:
     def shown_times(self):
         """Of all states that `list` shows."""
         times = [each.created_ms for each in retention.complete_among(backup.list_backups(self.destination()))]
-        points = [PointId.parse(name) for name in self.store.contents if POINT_NAME.fullmatch(name)]
+        points = [RestorePointId.parse(name) for name in self.store.contents if RESTORE_POINT_NAME.fullmatch(name)]
         for series in backup.list_series(self.destination()):
             for run in series.restorable:
                 of_series = (each.created_ms for each in points if each.series == series.id)
