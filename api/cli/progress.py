@@ -10,7 +10,7 @@ from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, TextColumn, TimeRemainingColumn
 
 from ..views.moves import copied_text
-from ..views.snapshot_transfers import copies_text
+from ..views.snapshot_transfers import transfers_text
 
 if TYPE_CHECKING:
     from ..bulk import ExportCounts
@@ -47,7 +47,7 @@ def decommission_progress(node: str) -> "Iterator[Callable[[ClusterStatus], None
                 completed=groups - sum(map(remaining_fraction, moves)),
                 done=groups - len(moves),
                 groups=groups,
-                copied="; ".join(filter(None, [copied_text(moves), copies_text(copies)])),
+                copied="; ".join(filter(None, [copied_text(moves), transfers_text(copies)])),
             )
 
         yield update

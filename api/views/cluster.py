@@ -26,7 +26,7 @@ from .output import (
     styled,
     tab_separated,
 )
-from .snapshot_transfers import copy_parts
+from .snapshot_transfers import transfer_parts
 from .waiting_transactions import cluster_transactions, transactions_text
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ def status_table(
     if status.health in HEALTH_STYLES and current < configured:
         factor += f", currently {current}"
     title = f"cluster {status.cluster_name}  id {status.cluster_id}  epoch {status.epoch}{factor}"
-    parts = map(frame, [*move_parts(status), *copy_parts(status.copies), nodes_table(status, wide)])
+    parts = map(frame, [*move_parts(status), *transfer_parts(status.copies), nodes_table(status, wide)])
     footer = [*version_lines(status), *notes(status), *open_lines(status)]
     return stacked(styled(title, "bold"), *problem_lines(status), *parts, *footer)
 

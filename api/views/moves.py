@@ -106,11 +106,13 @@ def move_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Itera
 
 
 def stall_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:
-    known = {(copy.partition, copy.target) for copy in (before.copies if before else ()) if copy.is_stalled}
-    for copy in after.copies:
-        if copy.is_stalled and (copy.partition, copy.target) not in known:
-            text = f"{group_name(copy.partition)} to {copy.target}: stalled, {copy.message}"
-            yield StatusEvent(["stalled", group_field(copy.partition), copy.target, copy.reason], text)
+    known = {
+        (transfer.partition, transfer.target) for transfer in (before.copies if before else ()) if transfer.is_stalled
+    }
+    for transfer in after.copies:
+        if transfer.is_stalled and (transfer.partition, transfer.target) not in known:
+            text = f"{group_name(transfer.partition)} to {transfer.target}: stalled, {transfer.message}"
+            yield StatusEvent(["stalled", group_field(transfer.partition), transfer.target, transfer.reason], text)
 
 
 def blocking_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:

@@ -16,49 +16,53 @@ if TYPE_CHECKING:
 
     from ..client.results import ReplicaCopy
 
-COPIES_SHOWN_MAX = 20
+TRANSFERS_SHOWN_MAX = 20
 
 
-def copy_parts(copies: "Sequence[ReplicaCopy]") -> "Iterator[RenderableType]":
+def transfer_parts(transfers: "Sequence[ReplicaCopy]") -> "Iterator[RenderableType]":
     """A summary, a table, and what holds transfers up. Transfers that are just queued are only counted."""
-    if not copies:
+    if not transfers:
         return
-    yield styled(f"copies: {copies_text(copies)}", "yellow")
-    notable = [copy for copy in copies if copy.is_running or copy.reason]
-    shown = notable[:COPIES_SHOWN_MAX]
+    yield styled(f"copies: {transfers_text(transfers)}", "yellow")
+    notable = [transfer for transfer in transfers if transfer.is_running or transfer.reason]
+    shown = notable[:TRANSFERS_SHOWN_MAX]
     if shown:
-        yield copies_table(shown)
+        yield transfers_table(shown)
     if len(notable) > len(shown):
         yield styled(f"and {len(notable) - len(shown)} more", "dim")
-    for copy in shown:
-        if copy.message:
-            yield styled(f"{group_name(copy.partition)} to {copy.target}: {copy.message}", "yellow")
+    for transfer in shown:
+        if transfer.message:
+            yield styled(f"{group_name(transfer.partition)} to {transfer.target}: {transfer.message}", "yellow")
 
 
-def copies_text(copies: "Sequence[ReplicaCopy]") -> str:
-    states = ", ".join(f"{count} {state}" for state, count in Counter(map(state_text, copies)).items())
-    rate = sum(copy.bytes_per_s for copy in copies)
+def transfers_text(transfers: "Sequence[ReplicaCopy]") -> str:
+    states = ", ".join(f"{count} {state}" for state, count in Counter(map(state_text, transfers)).items())
+    rate = sum(transfer.bytes_per_s for transfer in transfers)
     return f"{states}, {size_text(rate)}/s" if rate else states
 
 
-def copies_table(copies: "Sequence[ReplicaCopy]") -> "RenderableType":
+def transfers_table(transfers: "Sequence[ReplicaCopy]") -> "RenderableType":
     table = borderless_table("partition", "to", "source", "state", figures=["copied", "rate", "left"])
-    for copy in copies:
-        names = (group_field(copy.partition), copy.target, copy.source)
-        state = styled(state_text(copy), "bold red" if copy.is_stalled else "")
-        table.add_row(*map(styled, names), state, *figure_texts(copy))
+    for transfer in transfers:
+        names = (group_field(transfer.partition), transfer.target, transfer.source)
+        state = styled(state_text(transfer), "bold red" if transfer.is_stalled else "")
+        table.add_row(*map(styled, names), state, *figure_texts(transfer))
     return table
 
 
-def state_text(copy: "ReplicaCopy") -> str:
-    if copy.is_stalled:
+def state_text(transfer: "ReplicaCopy") -> str:
+    if transfer.is_stalled:
         return "stalled"
-    return "running" if copy.is_running else "waiting"
+    return "running" if transfer.is_running else "waiting"
 
 
-def figure_texts(copy: "ReplicaCopy") -> tuple[str, str, str]:
+def figure_texts(transfer: "ReplicaCopy") -> tuple[str, str, str]:
     """The bytes, the rate and the remaining time."""
-    if not copy.is_running:
+    if not transfer.is_running:
         return "-", "-", "-"
-    left = "-" if copy.remaining_s is None else duration_text(copy.remaining_s)
-    return f"{size_text(copy.bytes_done)} of {size_text(copy.bytes_total)}", f"{size_text(copy.bytes_per_s)}/s", left
+    left = "-" if transfer.remaining_s is None else duration_text(transfer.remaining_s)
+    return (
+        f"{size_text(transfer.bytes_done)} of {size_text(transfer.bytes_total)}",
+        f"{size_text(transfer.bytes_per_s)}/s",
+        left,
+    )

@@ -311,7 +311,7 @@ async def test_a_rebuild_waits_for_the_good_replica_after_a_leader_change(return
         rebuilt.boot()
         await eventually(lambda: wrong.node.groups.is_leader(GROUP))
         await pass_time(2)
-        assert [copy.source_id for copy in rebuilt.node.snapshots.installer.copies()] == [good.node_id]
+        assert [copy.source_id for copy in rebuilt.node.snapshots.installer.transfers()] == [good.node_id]
         if returns:
             good.boot()
         else:

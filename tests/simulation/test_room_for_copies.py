@@ -173,7 +173,7 @@ def test_a_stopped_replica_keeps_its_good_rows_if_the_copy_does_not_fit() -> Non
         machine.device.free_bytes = DISK_RESERVE_BYTES * 6 // 5
         await pass_time(1.5)
         machine.process.run(node.replication.replica_set.stop_serving, 1, "a test")
-        await cluster.wait_until(lambda: any(each.reason == "NO_ROOM" for each in node.snapshots.installer.copies()))
+        await cluster.wait_until(lambda: any(each.reason == "NO_ROOM" for each in node.snapshots.installer.transfers()))
         assert load_replica_record(machine.engine, 1).status == HEALTHY
 
     run_without_faults(scenario)

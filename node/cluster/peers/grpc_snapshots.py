@@ -37,7 +37,7 @@ CHANNEL_OPTIONS = (
 STATUS_BY_REFUSAL = {
     SnapshotRefusal.NO_HEALTHY_REPLICA: grpc.StatusCode.FAILED_PRECONDITION,
     SnapshotRefusal.BUSY: grpc.StatusCode.ABORTED,
-    SnapshotRefusal.VIEW_CLOSED: grpc.StatusCode.NOT_FOUND,
+    SnapshotRefusal.TRANSFER_CLOSED: grpc.StatusCode.NOT_FOUND,
     SnapshotRefusal.DAMAGED: grpc.StatusCode.DATA_LOSS,
 }
 """The status with which each refusal is sent. gRPC itself uses none of these codes."""

@@ -37,7 +37,7 @@ class SnapshotRefusal(StrEnum):
     """The node has no healthy replica of the group."""
     BUSY = "busy"
     """The node is already sending the maximum number of snapshots."""
-    VIEW_CLOSED = "view closed"
+    TRANSFER_CLOSED = "view closed"
     """The engine view no longer exists. The receiver must start with a new one."""
     DAMAGED = "damaged"
     """The node has found its own rows damaged."""

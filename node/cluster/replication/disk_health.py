@@ -44,7 +44,7 @@ RECOVERY_S_MAX = 960.0
 FORGET_S = 3_600.0
 """A disk that has not been slow for this long starts with the shortest recovery again."""
 
-AFTER_COPY_S = 30.0
+AFTER_TRANSFER_S = 30.0
 """How long the engine may stay busy after it has received a snapshot. Slow syncs are excused meanwhile."""
 
 STALLED_S = 10.0
@@ -146,7 +146,7 @@ class DiskHealth:
             is_contradicted = not self._is_far_slower(2 * self.usual_sync_s, now)  # with a margin, against flapping
             needed_s = self._recovery_s
         else:
-            is_excused = now - self._needed_snapshot_at < AFTER_COPY_S
+            is_excused = now - self._needed_snapshot_at < AFTER_TRANSFER_S
             is_contradicted = not is_excused and self._is_far_slower(median_low(self._proven_s or (0.0,)), now)
             needed_s = SLOW_FOR_S
         if not is_contradicted:

@@ -76,13 +76,15 @@ def checksum_of(chunk: SnapshotChunk, previous_checksum: int) -> int:
     return digest.intdigest()
 
 
-def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> None:
-    """Check that a chunk follows `previous_checksum` in the transfer `view` (0: a new one). Raises InvalidChunk."""
-    if chunk.view == 0 or (view and chunk.view != view):
-        raise InvalidChunk(f"the chunk belongs to copy {chunk.view}, but {view or 'a new one'} was requested")
+def validate_chunk(chunk: SnapshotChunk, transfer_id: int, previous_checksum: int) -> None:
+    """Check that a chunk follows `previous_checksum` in this transfer (0: a new one). Raises InvalidChunk."""
+    if chunk.transfer_id == 0 or (transfer_id and chunk.transfer_id != transfer_id):
+        raise InvalidChunk(
+            f"the chunk belongs to copy {chunk.transfer_id}, but {transfer_id or 'a new one'} was requested"
+        )
     if chunk.checksum != checksum_of(chunk, previous_checksum):
         raise InvalidChunk("the chunk is damaged, or a chunk before it is missing")
-    needs_state = not view or chunk.is_last
+    needs_state = not transfer_id or chunk.is_last
     if bool(chunk.state) is not needs_state:
         raise InvalidChunk("the chunk lacks the state of the group, or has one in the wrong place")
     if max(chunk.disk_bytes, chunk.remaining_bytes) >= NUMBER_MAX:

@@ -75,7 +75,7 @@ class Installation:
     tables: int = 0
     state: GroupState | None = None
     """The newest group state that has arrived. It belongs to the rows only when the snapshot is complete."""
-    view: int = 0  # the source's id for the transfer; 0 before the first chunk
+    transfer_id: int = 0  # the source's id for the transfer; 0 before the first chunk
     highest_key: bytes = b""  # how far the source's *walk*, its scan in key order, has come
     after_checksum: int = 0  # that of the last chunk received
     is_complete: bool = False
@@ -106,7 +106,7 @@ class Installation:
         return SnapshotRequest(
             group=self.group,
             replica_id=self.replica_id,
-            view=self.view,
+            transfer_id=self.transfer_id,
             after_checksum=self.after_checksum,
             accepts_changes=True,
             is_repair_only=self.is_repair_only,
@@ -115,7 +115,7 @@ class Installation:
 
     def accept(self, chunk: SnapshotChunk) -> WriteBatch:
         """Validate a received chunk, note that it has arrived, and return what it changes. Raises InvalidChunk."""
-        validate_chunk(chunk, self.view, self.after_checksum)
+        validate_chunk(chunk, self.transfer_id, self.after_checksum)
         batch = batch_of(chunk, self.group)
         part = self.table_part = table_part_of(chunk, self.group, self.table_offset)
         if part and not self.table_engine:
@@ -123,7 +123,7 @@ class Installation:
         if chunk.state:
             self.state = group_state_of(chunk)
         assert self.state is not None, "a valid first chunk has the state"
-        self.view, self.after_checksum, self.is_complete = chunk.view, chunk.checksum, chunk.is_last
+        self.transfer_id, self.after_checksum, self.is_complete = chunk.transfer_id, chunk.checksum, chunk.is_last
         self.rows += len(batch.changes)
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
         if part:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest, TransferState
 
 from ...base.runtime.clock import Clock
 from ...state.datadir.disk_space import NoRoom, Reserve, TransferReservation
@@ -26,7 +26,7 @@ from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, SnapshotNeed, TransferObstacle
 from .progress import TransferLog, describe_transfer
-from .source import COPY_KEEP_S
+from .source import TRANSFER_KEEP_S
 from .table_receiver import SYNC_S_MAX, TableReceiver
 from .throttle import SnapshotThrottle
 
@@ -38,7 +38,7 @@ UNSYNCED_BYTES_MAX = 1024 * 1024
 command, can take.
 """
 
-BACKLOG_COPIED_MAX = 0.8 * BACKLOG_ADMITTED_MAX
+TRANSFER_BACKLOG_MAX = 0.8 * BACKLOG_ADMITTED_MAX
 """With a higher backlog of compactions, transfers wait. Otherwise they would make this node refuse commands."""
 
 CHUNK_TIMEOUT_S = 10.0
@@ -121,7 +121,7 @@ class SnapshotInstaller:
         """The number of groups that were offered a snapshot and wait for their turn."""
         return len(self._queue)
 
-    def copies(self) -> list[CopyState]:
+    def transfers(self) -> list[TransferState]:
         """The snapshots that this node receives or waits for."""
         now = self._clock.now()
         writing = {group: self.counts.running[group] for group in self._reservations}
@@ -277,10 +277,10 @@ class SnapshotInstaller:
             self._log.outrun(installation)
 
     async def _release(self, installation: Installation) -> None:
-        """Let the source forget the transfer. If that fails, it does so after `COPY_KEEP_S`."""
-        if not installation.view:
+        """Let the source forget the transfer. If that fails, it does so after `TRANSFER_KEEP_S`."""
+        if not installation.transfer_id:
             return
-        request = SnapshotRequest(group=installation.group, view=installation.view, is_release=True)
+        request = SnapshotRequest(group=installation.group, transfer_id=installation.transfer_id, is_release=True)
         with suppress(SessionEnded, SnapshotRefused, TimeoutError):
             async with asyncio.timeout(RELEASE_TIMEOUT_S), aclosing(self._fetch(installation.source, request)) as end:
                 await anext(end, None)
@@ -313,7 +313,7 @@ class SnapshotInstaller:
 
     def _silence_s_max(self, installation: Installation) -> float:
         """How long to wait for a silent source: as long as it would take to get as far with another."""
-        invested_s = min(installation.receiving_s, COPY_KEEP_S)
+        invested_s = min(installation.receiving_s, TRANSFER_KEEP_S)
         has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}
         return invested_s if has_other_source else max(invested_s, PROGRESS_TIMEOUT_S)
 
@@ -372,7 +372,7 @@ class SnapshotInstaller:
             new_temporary = int(file_ratio * temporary_disk_bytes(installation.state))
             replaced_bytes = own_temporary + self._own_record_bytes(installation, own_temporary, new_temporary)
             added_temporary_bytes = max(0, new_temporary - own_temporary)
-        return self._disk_reserve.reserve_copy(
+        return self._disk_reserve.reserve_transfer(
             self._needs[group].expected_bytes(estimated_bytes),
             replaced_bytes=replaced_bytes,
             added_temporary_bytes=added_temporary_bytes,
@@ -401,7 +401,7 @@ class SnapshotInstaller:
         """Write a chunk of `size` bytes. Returns the time that this took the event loop. Raises as `_begin`."""
         need = self._needs[installation.group]
         await self._take_room(installation, size)
-        while self._engine.compaction_backlog() > BACKLOG_COPIED_MAX:
+        while self._engine.compaction_backlog() > TRANSFER_BACKLOG_MAX:
             need.obstacle = TransferObstacle(
                 HoldReason.SLOW_DISK, "the engine is written to faster than it can compact"
             )

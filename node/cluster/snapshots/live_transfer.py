@@ -5,7 +5,7 @@ the export of table files are *held* until it ends (table_walk.py).
 
 The invariant: after all chunks so far, the target has the current row of each key that the walk has passed and that is
 not noted as changed or held, and no row of a key that the walk has not passed. Each chunk is read in one callback, so a
-copy keeps no engine view open, and needs no log before its last chunk. Pure. See docs/internals/consensus.md.
+transfer keeps no engine view open, and needs no log before its last chunk. Pure. See docs/internals/consensus.md.
 """
 
 from collections import deque
@@ -34,9 +34,9 @@ CHANGED_ROW_COST = 2
 class LiveTransfer:
     """The source's side of one snapshot transfer. `note` must get each write of the engine that `reader` reads."""
 
-    def __init__(self, *, copy_id: int, group: int, reader: Reader, tables: TableWalk | None = None) -> None:
+    def __init__(self, *, transfer_id: int, group: int, reader: Reader, tables: TableWalk | None = None) -> None:
         self._tables = tables
-        self._id = copy_id
+        self._id = transfer_id
         self._group = group
         self._reader = reader
         self._ranges = dict(snapshot_ranges(group))
@@ -114,7 +114,7 @@ class LiveTransfer:
             self._sent_bytes -= size
             if size:  # without the state of a last chunk: the log after it may be gone by now
                 again = SnapshotChunk(
-                    view=self._id, changes=chunk.changes, table_part=chunk.table_part, is_urgent=chunk.is_urgent
+                    transfer_id=self._id, changes=chunk.changes, table_part=chunk.table_part, is_urgent=chunk.is_urgent
                 )
                 self._lost.appendleft(again)
         return self._checksum == request.after_checksum
@@ -149,7 +149,7 @@ class LiveTransfer:
         else:
             self._read_changed(changes)
             self.changed.count_chunk()
-        chunk = SnapshotChunk(view=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
+        chunk = SnapshotChunk(transfer_id=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
         if part:
             chunk.table_part = part.encode()
             self.child_cpu_s = part.cpu_s

@@ -16,7 +16,7 @@ it. Lower: a cluster that is merely busy moves no data."""
 
 
 class Precedence:
-    """Classifies a transfer from the view of its source, which need not be the leader."""
+    """Classifies a transfer from the perspective of its source, which need not be the leader."""
 
     def __init__(self, replication: Replication) -> None:
         self._replicas = replication.replica_set.replicas

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from math import ceil
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import TransferState
 
 from ...base.runtime.events import EventLog
 from .installation import HoldReason, Installation, SnapshotNeed, TransferObstacle
@@ -20,34 +20,34 @@ STALLED_ATTEMPTS = 3
 OUTRUN_REMEDY = "write less for a while, or give its source and target more bandwidth, CPU or disk throughput"
 
 
-def describe_transfer(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> CopyState:
+def describe_transfer(group: int, need: SnapshotNeed, running: Installation | None, now: float) -> TransferState:
     """The status of a replica's snapshot transfer. `running` is the installation that has begun to write, if any."""
-    copy = CopyState(group=group, source_id=need.other_source or need.source, attempts=need.attempts)
+    transfer = TransferState(group=group, source_id=need.other_source or need.source, attempts=need.attempts)
     idle_s = now - need.progress_at
     is_repeating = need.attempts >= STALLED_ATTEMPTS
-    copy.is_stalled = idle_s >= STALLED_S or is_repeating
+    transfer.is_stalled = idle_s >= STALLED_S or is_repeating
     if idle_s >= HELD_S:
         obstacle = obstacle_of(need, running, now)
-        copy.reason = obstacle.reason
-        copy.message = f"no progress for {idle_s:,.0f} s: {obstacle.message}"
+        transfer.reason = obstacle.reason
+        transfer.message = f"no progress for {idle_s:,.0f} s: {obstacle.message}"
     elif is_repeating:
-        copy.reason = HoldReason.REPEATING
-        copy.message = f"begun {need.attempts} times, last after this failure: {need.last_failure}"
+        transfer.reason = HoldReason.REPEATING
+        transfer.message = f"begun {need.attempts} times, last after this failure: {need.last_failure}"
     if running is None:
-        return copy
-    copy.is_running = True
-    copy.source_id = running.source
-    copy.bytes_done = running.bytes
-    copy.bytes_total = running.bytes + running.remaining_bytes
-    copy.bytes_per_s = round(running.received.bytes_per_s(now))
+        return transfer
+    transfer.is_running = True
+    transfer.source_id = running.source
+    transfer.bytes_done = running.bytes
+    transfer.bytes_total = running.bytes + running.remaining_bytes
+    transfer.bytes_per_s = round(running.received.bytes_per_s(now))
     gained_per_s = running.gained.bytes_per_s(now)
     if idle_s < HELD_S and running.outrun_since is not None:
-        copy.is_stalled |= now - running.outrun_since >= STALLED_S
-        copy.reason = HoldReason.OUTRUN
-        copy.message = f"writes outrun the transfer: {OUTRUN_REMEDY}"
+        transfer.is_stalled |= now - running.outrun_since >= STALLED_S
+        transfer.reason = HoldReason.OUTRUN
+        transfer.message = f"writes outrun the transfer: {OUTRUN_REMEDY}"
     elif idle_s < HELD_S and gained_per_s >= 1 and running.remaining_bytes:
-        copy.remaining_s = ceil(running.remaining_bytes / gained_per_s)
-    return copy
+        transfer.remaining_s = ceil(running.remaining_bytes / gained_per_s)
+    return transfer
 
 
 def obstacle_of(need: SnapshotNeed, running: Installation | None, now: float) -> TransferObstacle:

@@ -29,7 +29,7 @@ from .throttle import SnapshotThrottle
 STREAMS_MAX = 4
 """Snapshots that a node begins to send at the same time. As many more can be outrun, or wait to be resumed."""
 
-COPY_KEEP_S = 300.0
+TRANSFER_KEEP_S = 300.0
 """How long a transfer waits for its stream to be resumed, if its changed keys fit into their memory."""
 
 
@@ -53,7 +53,7 @@ class ServedTransfer:
     id: int
     peer_id: str
     group: int
-    copy: LiveTransfer
+    transfer: LiveTransfer
     state_machine: StateMachine
     """The replica's state machine at the start. While the replica keeps it, only group commits change the rows."""
     brake: Brake
@@ -89,34 +89,34 @@ class SnapshotSource:
         self._warn = warn
         self._throttle = throttle
         self._changed_bytes_max = changed_bytes_max
-        self._copies: dict[int, ServedTransfer] = {}
+        self._transfers: dict[int, ServedTransfer] = {}
         self._is_closed = False
         self.bytes_sent = 0
 
     @property
-    def open_copies(self) -> int:
+    def open_transfers(self) -> int:
         """The number of snapshots that are being sent or can be resumed."""
-        return len(self._copies)
+        return len(self._transfers)
 
     @property
-    def outrun_copies(self) -> int:
+    def outrun_transfers(self) -> int:
         """The number of snapshots that writes outrun, whether the writers or the snapshots wait."""
-        return sum(served.brake.has_priority or served.race.is_outrun for served in self._copies.values())
+        return sum(served.brake.has_priority or served.race.is_outrun for served in self._transfers.values())
 
     async def run(self) -> None:
         """Close transfers that were not resumed in time, and checkpoints that waste disk space, until cancelled."""
         while True:
             await self._clock.sleep(CHECK_INTERVAL_S)
-            for served in list(self._copies.values()):
+            for served in list(self._transfers.values()):
                 if served.kept_until is not None and self._clock.now() >= served.kept_until:
                     self._close(served, "it was not resumed in time")
                 else:
-                    served.copy.check_export(has_room=has_room_for_checkpoints(self._replication))
+                    served.transfer.check_export(has_room=has_room_for_checkpoints(self._replication))
 
     def close(self) -> None:
         """Close all transfers and refuse further requests."""
         self._is_closed = True
-        for served in list(self._copies.values()):
+        for served in list(self._transfers.values()):
             self._close(served, "the source is stopping")
 
     async def serve_snapshot(self, peer_id: str, request: SnapshotRequest) -> Chunks:
@@ -124,23 +124,23 @@ class SnapshotSource:
         if request.is_release:
             self._close(self._find(peer_id, request), "the target has released it")
             return
-        if not request.view:
+        if not request.transfer_id:
             await self._replica_set.sizes.measure(request.group)
-        served = self._resume(peer_id, request) if request.view else self._open(peer_id, request)
+        served = self._resume(peer_id, request) if request.transfer_id else self._open(peer_id, request)
         stream = served.stream = object()  # a token: a later stream replaces it, and so ends this one
         served.kept_until = None
         is_last = False
         try:
             while not is_last:
                 if served.stream is not stream:
-                    raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream has taken over the transfer")
-                if not served.copy.prepare():
+                    raise SnapshotRefused(SnapshotRefusal.TRANSFER_CLOSED, "a newer stream has taken over the transfer")
+                if not served.transfer.prepare():
                     await self._clock.sleep(PART_POLL_S)
                     continue
                 began = self._clock.now()
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
-                worked_s = self._clock.now() - began + CHILD_CPU_WEIGHT * served.copy.child_cpu_s
+                worked_s = self._clock.now() - began + CHILD_CPU_WEIGHT * served.transfer.child_cpu_s
                 yield chunk
                 is_last = chunk.is_last
                 served.bytes_sent += size
@@ -150,7 +150,7 @@ class SnapshotSource:
         finally:
             if served.stream is stream:
                 served.brake.reset()
-                served.kept_until = self._clock.now() + COPY_KEEP_S
+                served.kept_until = self._clock.now() + TRANSFER_KEEP_S
 
     async def _yield_to_writers(self, served: ServedTransfer) -> None:
         if served.is_repair or served.group not in self._replica_set.replicas:
@@ -161,13 +161,13 @@ class SnapshotSource:
 
     def _next_chunk(self, served: ServedTransfer) -> SnapshotChunk:
         """The next chunk, with the sizes and flags for the target. Raises SnapshotRefused, which ends the stream."""
-        copy, group = served.copy, served.group
+        transfer, group = served.transfer, served.group
         if self._replica_set.state_machines.get(group) is not served.state_machine:
             self._close(served, "the source has lost its replica")
         if served.closed_because:
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
+            raise SnapshotRefused(SnapshotRefusal.TRANSFER_CLOSED, served.closed_because)
         try:
-            chunk = copy.next_chunk()
+            chunk = transfer.next_chunk()
         except Damaged as error:
             self._close(served, f"a row of a snapshot is damaged: {error}")
             self._replica_set.rebuild_from_peers(group, served.closed_because)
@@ -183,16 +183,16 @@ class SnapshotSource:
             chunk.is_outrun = served.race.is_outrun
         chunk.disk_bytes = self._replica_set.disk_bytes(group)
         chunk.file_share.CopyFrom(self._replica_set.sizes.file_share(group))
-        chunk.remaining_bytes = copy.walk.remaining_bytes(chunk.disk_bytes)
+        chunk.remaining_bytes = transfer.walk.remaining_bytes(chunk.disk_bytes)
         return chunk
 
     def _note_write(self, batch: WriteBatch) -> None:
         held_bytes: dict[ServedTransfer, int] = {}
-        for served in self._copies.values():
-            chunks = served.copy.note(batch)
+        for served in self._transfers.values():
+            chunks = served.transfer.note(batch)
             served.brake.count_written(chunks)
             served.race.count_written(chunks)
-            held_bytes[served] = served.copy.changed_key_bytes
+            held_bytes[served] = served.transfer.changed_key_bytes
         if sum(held_bytes.values()) > self._changed_bytes_max:
             largest = max(held_bytes, key=held_bytes.__getitem__)
             self._close(largest, "writes have outrun it by more keys than the source can keep in memory")
@@ -200,7 +200,7 @@ class SnapshotSource:
     def _open(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """A new transfer for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
         group, engine = request.group, self._replica_set.engine
-        for earlier in list(self._copies.values()):
+        for earlier in list(self._transfers.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
                 self._close(earlier, "the target has started another transfer")
         if self._is_closed:
@@ -210,14 +210,20 @@ class SnapshotSource:
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
             )
         self._make_room(peer_id, request)
-        copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        copy = LiveTransfer(copy_id=copy_id, group=group, reader=engine, tables=self._table_walk(request))
+        transfer_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
+        transfer = LiveTransfer(transfer_id=transfer_id, group=group, reader=engine, tables=self._table_walk(request))
         self._write_loop.observe_batch = self._note_write
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
         served = ServedTransfer(
-            copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake, Race(self._clock.now())
+            transfer_id,
+            peer_id,
+            group,
+            transfer,
+            self._replica_set.state_machines[group],
+            brake,
+            Race(self._clock.now()),
         )
-        self._copies[copy_id] = served
+        self._transfers[transfer_id] = served
         return served
 
     def _table_walk(self, request: SnapshotRequest) -> TableWalk | None:
@@ -241,36 +247,36 @@ class SnapshotSource:
             raise SnapshotRefused(SnapshotRefusal.BUSY, "the target has room only for a repair")
         waiting = [
             served
-            for served in self._copies.values()
+            for served in self._transfers.values()
             if served.kept_until is not None or (may_pass and served.race.is_outrun and not served.is_repair)
         ]
-        if len(self._copies) - len(waiting) >= STREAMS_MAX:
+        if len(self._transfers) - len(waiting) >= STREAMS_MAX:
             raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")
-        if len(self._copies) >= 2 * STREAMS_MAX:
+        if len(self._transfers) >= 2 * STREAMS_MAX:
             self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted or outrun transfers")
 
     def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """Rewind a transfer to the last chunk that the peer has. Raises SnapshotRefused."""
         served = self._find(peer_id, request)
-        if not served.copy.rewind(request):
+        if not served.transfer.rewind(request):
             self._close(served, "the source no longer has the chunks that were lost")
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
+            raise SnapshotRefused(SnapshotRefusal.TRANSFER_CLOSED, served.closed_because)
         return served
 
     def _find(self, peer_id: str, request: SnapshotRequest) -> ServedTransfer:
         """The transfer that a peer has read a part of. Raises SnapshotRefused if it was closed."""
-        served = self._copies.get(request.view)
+        served = self._transfers.get(request.transfer_id)
         if served is None or (served.peer_id, served.group) != (peer_id, request.group):
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted or abandoned the transfer")
+            raise SnapshotRefused(SnapshotRefusal.TRANSFER_CLOSED, "the source has restarted or abandoned the transfer")
         return served
 
     def _close(self, served: ServedTransfer, reason: str) -> None:
-        if self._copies.pop(served.id, None) is None:
+        if self._transfers.pop(served.id, None) is None:
             return
         served.closed_because = reason
-        served.copy.close()
+        served.transfer.close()
         served.brake.reset()
-        if not self._copies:
+        if not self._transfers:
             self._write_loop.observe_batch = None
 
 

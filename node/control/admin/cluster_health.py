@@ -16,7 +16,7 @@ from google.protobuf.message import DecodeError
 
 from ringhold.api.errors import format_key
 from ringhold.api.limits import MIB
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, TransferState
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.core.text.listing import count_text, listed
 from ringhold.gossip.core.member import Member, MemberState
@@ -223,7 +223,7 @@ class ClusterReport:
         return describe_healing(self.topology, self.descriptions, self.members, self.stalled)
 
     @cached_property
-    def copies(self) -> Mapping[tuple[str, int], CopyState]:
+    def transfers(self) -> Mapping[tuple[str, int], TransferState]:
         """The snapshots that nodes receive or wait for, by (node id, group)."""
         return reported_transfers(self.topology, self.descriptions)
 
@@ -487,10 +487,10 @@ def lag_problems(report: ClusterReport) -> Iterator[Problem]:
 
 def transfer_problems(report: ClusterReport) -> Iterator[Problem]:
     """Stalled snapshot transfers. A stalled move is healthy: no replica is missing, and an upgrade may end it."""
-    stalled = [(node, copy) for (node, _), copy in report.copies.items() if copy.is_stalled]
+    stalled = [(node, transfer) for (node, _), transfer in report.transfers.items() if transfer.is_stalled]
     if stalled:
-        health = DEGRADED if any(node in report.voters_of(copy.group) for node, copy in stalled) else HEALTHY
-        texts = [stall_text(encode_transfer(report.topology, node, copy)) for node, copy in stalled]
+        health = DEGRADED if any(node in report.voters_of(transfer.group) for node, transfer in stalled) else HEALTHY
+        texts = [stall_text(encode_transfer(report.topology, node, transfer)) for node, transfer in stalled]
         are = count_text(len(stalled), "copy is", "copies are")
         yield health, "COPY_STALLED", f"{are} stalled: {listed(texts, STALLS_SHOWN_MAX)}"
 

@@ -11,7 +11,7 @@ from ringhold.ring.topology import SYSTEM_GROUP, partition_of_group
 from ...cluster.replication.replication import Replication
 from ...cluster.scrub.scrubber import Scrubber
 from ...context import NodeContext
-from ...state.datadir.disk_space import CHECK_INTERVAL_S, COPY_FLOOR_PERCENT
+from ...state.datadir.disk_space import CHECK_INTERVAL_S, TRANSFER_FLOOR_PERCENT
 from ...state.datadir.leftovers import Leftovers
 from ...state.storage.engine import PurgeFailed
 from .jobs import Job, Obstacle
@@ -43,7 +43,7 @@ class NodeTasks:
         reserve = self._replication.admission.reserve
         if not reserve.space.total_bytes:  # the device is not checked yet, and the engine checks it too
             return 0
-        floor = reserve.bytes * COPY_FLOOR_PERCENT // 100 + reserve.compaction_bytes + reserve.reserved_bytes
+        floor = reserve.bytes * TRANSFER_FLOOR_PERCENT // 100 + reserve.compaction_bytes + reserve.reserved_bytes
         return max(0, self._engine.purge_bytes() + floor - reserve.space.free_bytes)
 
     async def _check_copies(self) -> None:

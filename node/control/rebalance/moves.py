@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import TransferState
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 
@@ -12,14 +12,14 @@ from .rebalancer import CollectedPlacements
 from .room import Host, host_in
 from .steps import Placement
 
-Copies: TypeAlias = Mapping[tuple[str, int], CopyState]
+Transfers: TypeAlias = Mapping[tuple[str, int], TransferState]
 """The states of snapshot transfers, by the id of the target and the group."""
 
 
-def describe_moves(collected: CollectedPlacements, copies: Copies) -> list[cluster_pb2.Move]:
+def describe_moves(collected: CollectedPlacements, transfers: Transfers) -> list[cluster_pb2.Move]:
     """One Move for each group that is not at its targets, ordered by group, including groups without a known leader."""
     return [
-        describe_move(collected, copies, group, voters)
+        describe_move(collected, transfers, group, voters)
         for group, voters in sorted(voters_of_moving_groups(collected).items())
     ]
 
@@ -73,12 +73,12 @@ def overfilled_by(after: Topology, collected: CollectedPlacements, room_of: Mapp
 
 
 def describe_move(
-    collected: CollectedPlacements, copies: Copies, group: int, voters: Sequence[str]
+    collected: CollectedPlacements, transfers: Transfers, group: int, voters: Sequence[str]
 ) -> cluster_pb2.Move:
     topology, placement = collected.topology, collected.unsettled.get(group)
     targets = topology.targets_of(group)
     adding = [node for node in targets if node not in voters]
-    copied = [copied_bytes(collected, copies, node, group) for node in adding]
+    copied = [transferred_bytes(collected, transfers, node, group) for node in adding]
     return cluster_pb2.Move(
         partition=None if group == SYSTEM_GROUP else partition_of_group(group),
         adding=node_names(topology, adding),
@@ -89,11 +89,13 @@ def describe_move(
     )
 
 
-def copied_bytes(collected: CollectedPlacements, copies: Copies, node_id: str, group: int) -> tuple[int, int]:
+def transferred_bytes(
+    collected: CollectedPlacements, transfers: Transfers, node_id: str, group: int
+) -> tuple[int, int]:
     """The bytes that a new replica has received, and will receive in total. A running transfer knows that best."""
-    copy = copies.get((node_id, group))
-    if copy is not None and copy.is_running:
-        return copy.bytes_done, copy.bytes_total
+    transfer = transfers.get((node_id, group))
+    if transfer is not None and transfer.is_running:
+        return transfer.bytes_done, transfer.bytes_total
     done = collected.installed_bytes.get((node_id, group), 0)
     return done, max(done, collected.bytes_of.get(group, 0))
 
@@ -101,7 +103,7 @@ def copied_bytes(collected: CollectedPlacements, copies: Copies, node_id: str, g
 def move_step(placement: Placement | None, adding: Sequence[str]) -> cluster_pb2.MoveStep:
     if placement is None:
         return cluster_pb2.MOVE_STEP_UNKNOWN
-    if placement.copying_learners:
+    if placement.receiving_learners:
         return cluster_pb2.MOVE_STEP_COPYING
     return cluster_pb2.MOVE_STEP_WAITING if adding else cluster_pb2.MOVE_STEP_REMOVING
 

@@ -15,11 +15,11 @@ from ringhold.ring.topology import Topology
 from ...cluster.replication.spread import Spread
 from .room import Host, TransferRoom, host_in
 
-COPIES_PER_TARGET_MAX = 4
+TRANSFERS_PER_TARGET_MAX = 4
 """Learners on one node at a time. With more, snapshots wait for the node's installer. With fewer, the installer is idle
 between two rounds."""
 
-COPIES_PER_SOURCE_MAX = 4
+TRANSFERS_PER_SOURCE_MAX = 4
 """Learners of groups with the same leader at a time."""
 
 REMOVALS_PER_ROUND_MAX = 16
@@ -45,7 +45,7 @@ class Placement:
     joint_halves: tuple[tuple[str, ...], ...] = ()
 
     @property
-    def copying_learners(self) -> list[str]:
+    def receiving_learners(self) -> list[str]:
         return [node for node in self.learners if node not in self.waiting_learners]
 
     @property
@@ -82,16 +82,16 @@ def next_steps(
     `placements` has the groups whose leaders have replied; other groups wait. `is_alive` says whether a node runs and
     can store. It orders and delays steps, but does not determine targets. New learners claim their part of `room`.
     """
-    copies = RunningTransfers((), room=room)
+    transfers = RunningTransfers((), room=room)
     removals = 0
     steps: list[MembershipStep] = []
     for tier in _by_urgency(topology, placements, is_alive):
-        copies.count_running(tier)  # less urgent transfers do not count yet, because writes may outrun them forever
+        transfers.count_running(tier)  # less urgent transfers do not count yet, because writes may outrun them forever
         for placement in tier:
             targets, needed = topology.targets_of(placement.group), _needed_voters(topology, placement, is_alive)
-            step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), needed_voters=needed)
+            step = next_step(targets, placement, is_alive, transfers, partial(host_in, topology), needed_voters=needed)
             if isinstance(step, AddLearner):
-                copies.add(step)
+                transfers.add(step)
             elif step is not None:
                 removals += 1
                 if removals > REMOVALS_PER_ROUND_MAX:
@@ -129,7 +129,7 @@ def next_step(
     targets: tuple[str, ...],
     placement: Placement,
     is_alive: Callable[[str], bool],
-    copies: "RunningTransfers",
+    transfers: "RunningTransfers",
     host_of: Callable[[str], Host],
     *,
     needed_voters: Collection[str] = (),
@@ -145,7 +145,7 @@ def next_step(
     extra_voters = [node for node in placement.voters if node not in targets and node not in needed_voters]
     if extra_learners:
         return _removal(placement, extra_learners[0])
-    if any(map(is_alive, placement.copying_learners)):
+    if any(map(is_alive, placement.receiving_learners)):
         return None  # the leader makes the learner a voter when it has caught up
     missing = [node for node in targets if node not in placement.members]
     if extra_voters and len(placement.voters) > len(targets):
@@ -155,12 +155,12 @@ def next_step(
             return removal
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
-        able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]
+        able = [node for node in missing if is_alive(node) and transfers.has_disk_space(placement.group, node)]
         neighbours = {
             node: _count_neighbours(node, [*placement.voters, *placement.waiting_learners], host_of) for node in able
         }
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
-        node = next((node for node in best if copies.has_room(placement.leader, node)), None)
+        node = next((node for node in best if transfers.has_room(placement.leader, node)), None)
         return (
             None if node is None else AddLearner(placement.group, placement.leader, placement.configuration_index, node)
         )
@@ -212,12 +212,12 @@ class RunningTransfers:
 
     def count_running(self, placements: Iterable[Placement]) -> None:
         for placement in placements:
-            for node in placement.copying_learners:
+            for node in placement.receiving_learners:
                 self._count(placement.leader, node)
 
     def has_room(self, source: str, target: str) -> bool:
         """Whether another transfer from `source` to `target` can start."""
-        return self._to[target] < COPIES_PER_TARGET_MAX and self._from[source] < COPIES_PER_SOURCE_MAX
+        return self._to[target] < TRANSFERS_PER_TARGET_MAX and self._from[source] < TRANSFERS_PER_SOURCE_MAX
 
     def has_disk_space(self, group: int, target: str) -> bool:
         """Whether a replica of the group is known to fit on `target`."""

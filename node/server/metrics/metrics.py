@@ -17,7 +17,7 @@ from prometheus_client import ProcessCollector
 
 from ringhold import __version__
 from ringhold.api.errors import Reason
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply, TransactionCounts
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, TransactionCounts, TransferState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeHistory
 from ringhold.gossip.core.member import MemberState
 from ringhold.ring.topology import NO_HEALING, SYSTEM_GROUP, NodeState, Topology, partition_of_group
@@ -286,7 +286,7 @@ class NodeCollector:
     def _snapshots(self) -> Iterable[Family]:
         source, installer = self._node.snapshots.source, self._node.snapshots.installer
         counts = installer.counts
-        yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_copies)
+        yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_transfers)
         yield counter("ringhold_snapshot_sent_bytes", "Snapshot data sent.", source.bytes_sent)
         yield gauge("ringhold_snapshots_installing", "Snapshots being installed.", len(counts.running))
         yield gauge("ringhold_snapshots_queued", "Replicas that wait to install a snapshot.", installer.queued)
@@ -294,8 +294,8 @@ class NodeCollector:
         yield counter("ringhold_snapshots_aborted", "Snapshots whose installation was aborted.", counts.aborted)
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
         outrun = "Snapshots being sent that writes outrun. A repair throttles the writers, and a move waits."
-        yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_copies)
-        yield from transfer_metrics(installer.copies())
+        yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_transfers)
+        yield from transfer_metrics(installer.transfers())
         now, latency = self._clock.now(), self._node.replication.command_latency
         ratio = self._node.replication.pacer.rate_factor(now)
         yield gauge("ringhold_snapshot_rate_ratio", "Fraction of their full rate that background jobs may use.", ratio)
@@ -413,27 +413,27 @@ async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:
         yield family(each.type, each.name, each.documentation, each.samples[0].value)
 
 
-def transfer_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
+def transfer_metrics(transfers: Sequence[TransferState]) -> Iterable[Family]:
     """The metrics of each snapshot transfer that this node receives. Their series end with the transfer."""
-    running = {partition_label(copy): copy for copy in copies if copy.is_running}
-    done = {label: copy.bytes_done for label, copy in running.items()}
+    running = {partition_label(transfer): transfer for transfer in transfers if transfer.is_running}
+    done = {label: transfer.bytes_done for label, transfer in running.items()}
     yield gauge("ringhold_copy_done_bytes", "Bytes received in a snapshot transfer.", done, labels=["partition"])
-    left = {label: copy.bytes_total - copy.bytes_done for label, copy in running.items()}
+    left = {label: transfer.bytes_total - transfer.bytes_done for label, transfer in running.items()}
     missing = "Estimated bytes remaining in a snapshot transfer."
     yield gauge("ringhold_copy_remaining_bytes", missing, left, labels=["partition"])
-    rates = {label: copy.bytes_per_s for label, copy in running.items()}
+    rates = {label: transfer.bytes_per_s for label, transfer in running.items()}
     recent = "Rate of a snapshot transfer, over about ten seconds."
     yield gauge("ringhold_copy_bytes_per_second", recent, rates, labels=["partition"])
-    times = {label: copy.remaining_s for label, copy in running.items() if copy.HasField("remaining_s")}
+    times = {label: transfer.remaining_s for label, transfer in running.items() if transfer.HasField("remaining_s")}
     until = "Estimate of the time until a snapshot is complete; absent without progress."
     yield gauge("ringhold_copy_remaining_seconds", until, times, labels=["partition"])
-    stalled = {(partition_label(copy), copy.reason): 1 for copy in copies if copy.is_stalled}
+    stalled = {(partition_label(transfer), transfer.reason): 1 for transfer in transfers if transfer.is_stalled}
     rule = "1 if a snapshot transfer has made no progress for a minute, or has started three times."
     yield gauge("ringhold_copy_stalled", rule, stalled, labels=["partition", "reason"])
 
 
-def partition_label(copy: CopyState) -> str:
-    return "system" if copy.group == SYSTEM_GROUP else str(partition_of_group(copy.group))
+def partition_label(transfer: TransferState) -> str:
+    return "system" if transfer.group == SYSTEM_GROUP else str(partition_of_group(transfer.group))
 
 
 def history_metrics(described: DescribeReply, machines: Iterable[StateMachine]) -> Iterable[Family]:

@@ -33,7 +33,7 @@ RESERVE_SHARE_OF_DEVICE = 20
 RECOVERED_PERCENT = 110
 """Space is sufficient again at this percentage of the reserve. At 100 % the state could change at every check."""
 
-COPY_FLOOR_PERCENT = 125
+TRANSFER_FLOOR_PERCENT = 125
 """A snapshot transfer (*copy*) stops at this percentage of the reserve, so that clients can still write (P22)."""
 
 MOVE_FLOOR_PERCENT = 200
@@ -214,7 +214,7 @@ class Reserve:
         """The free space above this percentage of the reserve, as of the last check. Negative if it is below."""
         floor = self.bytes * percent // 100 + self.compaction_bytes
         above = self.space.free_bytes + self.reusable_bytes - floor
-        on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200  # half must be really free
+        on_device = self.space.free_bytes - self.bytes * TRANSFER_FLOOR_PERCENT // 200  # half must be really free
         return above if on_device >= 0 else min(above, on_device)
 
     @property
@@ -222,7 +222,7 @@ class Reserve:
         """What new replicas may take, those that are being copied included."""
         return self.bytes_above(MOVE_FLOOR_PERCENT) - self.unchecked_bytes
 
-    def reserve_copy(
+    def reserve_transfer(
         self,
         expected_bytes: int,
         *,
@@ -340,7 +340,7 @@ class TransferReservation:
         self._left_bytes = left_bytes
 
     def _check_growing(self, size: int) -> None:
-        self._check(size + self._reserve.unchecked_bytes - self._reserve.bytes_above(COPY_FLOOR_PERCENT))
+        self._check(size + self._reserve.unchecked_bytes - self._reserve.bytes_above(TRANSFER_FLOOR_PERCENT))
 
     def _size_in_files(self, row_bytes: int) -> int:
         return ceil(row_bytes * FILL_FACTOR * self.file_ratio)

@@ -17,7 +17,7 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
     """The next chunk of a snapshot, with any mistakes."""
     chunk = choices.message(SnapshotChunk)
     if choices.byte() % 4:
-        chunk.view = installation.view or 1
+        chunk.transfer_id = installation.transfer_id or 1
     if choices.byte() % 4:
         changes = choices.message(RowChanges)
         for keys in (changes.keys, changes.deleted_keys, changes.deleted_starts, changes.deleted_ends):
@@ -30,7 +30,7 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
         chunk.table_part = TablePart(offset, *counts, *ends, row_key(GROUP, b""), chunk.table_part).encode()
     if choices.byte() % 4:
         payload = choices.octets() if choices.byte() % 2 else choices.message(GroupState).SerializeToString()
-        chunk.state = b"" if installation.view and not chunk.is_last else add_checksum(payload)
+        chunk.state = b"" if installation.transfer_id and not chunk.is_last else add_checksum(payload)
     if choices.byte() % 8:
         chunk.checksum = checksum_of(chunk, installation.after_checksum)
     return chunk

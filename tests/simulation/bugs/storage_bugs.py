@@ -284,7 +284,7 @@ def changes_forgotten_at_resumption() -> Iterator[None]:
     def make(original: Any) -> Any:
         def resume(self: SnapshotSource, peer_id: str, request: Any) -> Any:
             served = original(self, peer_id, request)
-            served.copy.changed = ChangedKeys()
+            served.transfer.changed = ChangedKeys()
             return served
 
         return resume

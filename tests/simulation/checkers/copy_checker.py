@@ -43,7 +43,7 @@ class CopyChecker:
         def next_chunk(source: SnapshotSource, served: ServedTransfer) -> SnapshotChunk:
             chunk: SnapshotChunk = original(source, served)
             self._damaged.setdefault(served.id, set())
-            if chunk.is_last if isinstance(served.copy, LiveTransfer) else chunk.state:
+            if chunk.is_last if isinstance(served.transfer, LiveTransfer) else chunk.state:
                 self._expected[served.id] = shared_rows(source._replica_set.engine, served.group)
             return chunk
 
@@ -60,8 +60,11 @@ class CopyChecker:
     def watch_target(self, original: Any) -> Any:
         def finish(installer: SnapshotInstaller, installation: Installation) -> None:
             installer._check_replica(installation)  # the rows of a destroyed one are being deleted
-            expected, found = self._expected.pop(installation.view), shared_rows(installer._engine, installation.group)
-            wrong = {key for key, _ in expected.items() ^ found.items()} - self._damaged.pop(installation.view)
+            expected, found = (
+                self._expected.pop(installation.transfer_id),
+                shared_rows(installer._engine, installation.group),
+            )
+            wrong = {key for key, _ in expected.items() ^ found.items()} - self._damaged.pop(installation.transfer_id)
             if wrong:
                 kinds = ", ".join(sorted({Kind(key[0]).name for key in wrong}))
                 self._report(f"a copy of group {installation.group} differs from its source in {kinds}: {min(wrong)!r}")

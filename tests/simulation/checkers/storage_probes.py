@@ -67,7 +67,7 @@ def count_snapshot_offers(note: CountPath) -> Replace:
 def count_resumed_snapshots(note: CountPath) -> Replace:
     def make(original: Any) -> Any:
         async def stream(self: SnapshotInstaller, installation: Any) -> None:
-            if installation.view:
+            if installation.transfer_id:
                 note("snapshot resumed")
             await original(self, installation)
 
@@ -84,7 +84,7 @@ def count_kinds_of_copies(note: CountPath) -> Replace:
                 note("part of a table sent")
             if served.brake.has_priority:
                 note("writers waited for a copy")
-            if chunk.is_last and not isinstance(served.copy, LiveTransfer):
+            if chunk.is_last and not isinstance(served.transfer, LiveTransfer):
                 note("copy of a view sent")
             if chunk.is_last and self._replica_set.replicas[served.group].leader_state is None:
                 note("copy ended by a follower")

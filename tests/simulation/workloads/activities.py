@@ -280,7 +280,7 @@ class Healing(Activity):
         (seams.constant(healing_rules, "RETURN_S_MAX"), lambda _: 4),
         (seams.constant(disk_health, "STALLED_S"), lambda _: 2.0),
         (seams.constant(disk_health, "SLOW_FOR_S"), lambda _: 1.0),
-        (seams.constant(disk_health, "AFTER_COPY_S"), lambda _: 1.0),
+        (seams.constant(disk_health, "AFTER_TRANSFER_S"), lambda _: 1.0),
         (seams.constant(disk_health, "SAMPLES"), lambda _: 3),
         (seams.constant(disk_health, "RECOVERY_S_MIN"), lambda _: 1.0),
     )

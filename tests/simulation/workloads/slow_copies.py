@@ -85,7 +85,7 @@ class SlowCopy:
         if bytes_sent != self._bytes_sent:
             self._bytes_sent, self._sent_at = bytes_sent, now
         is_advancing = now - self._sent_at <= 2 * brake.WAIT_S_MAX
-        is_held = any(served.brake._timer is not None for source in sources for served in source._copies.values())
+        is_held = any(served.brake._timer is not None for source in sources for served in source._transfers.values())
         if is_held and is_advancing and self._checked_at < now:
             self._simulator.history.throttled.append((self._checked_at, now))
         self._checked_at = now

@@ -382,7 +382,7 @@ class Nemesis:
                 stream.sever((0.0, 0.5))
         elif how == "view":
             sender = source.node.snapshots.source
-            for served in list(sender._copies.values()):
+            for served in list(sender._transfers.values()):
                 source.process.run(sender._close, served, "it has no memory left")
         elif how == "leader":
             others = [machine.name for machine in self._machines if machine is not source]

@@ -9,7 +9,7 @@ from support.scrapes import samples_of
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import TransferState
 from ringhold.node.cluster.scrub.differences import Difference
 from ringhold.node.cluster.snapshots.installation import HoldReason
 from ringhold.node.server.metrics.metrics import transfer_metrics
@@ -70,7 +70,7 @@ async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     queries = " ".join([*(rule["expr"] for rule in rules()), *(query for _, query in panel_queries())])
     queries += (ROOT / RUNBOOK).read_text()
     served = {f"ringhold_{name.partition('{')[0]}" for name in series}
-    copy = CopyState(is_running=True, remaining_s=1, is_stalled=True)  # its series begin with it, too
+    copy = TransferState(is_running=True, remaining_s=1, is_stalled=True)  # its series begin with it, too
     served |= {family.name for family in transfer_metrics([copy]) if family.series}
     assert set(re.findall(r"(?<![:\w])ringhold_\w+", queries)) - served == {ONLY_WITH_TLS}
     reasons = {reason for listed in re.findall(r'reason[=!~]+"(.+?)"', queries) for reason in listed.split("|")}

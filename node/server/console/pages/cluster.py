@@ -25,7 +25,7 @@ from .activity import plotted_activity, sample_json
 from .prefixes import listed_quotas
 
 COLOURS = 8
-COPIES_SHOWN_MAX = 8
+TRANSFERS_SHOWN_MAX = 8
 MOVES_SHOWN_MAX = 12
 NOTES_SHOWN_MAX = 20
 PARTITIONS_SHOWN_MAX = 32
@@ -73,7 +73,7 @@ def shown_cluster(answer: cluster_pb2.StatusResponse) -> ShownCluster:
     moves = sorted(answer.moves, key=lambda move: move.step == cluster_pb2.MOVE_STEP_WAITING)[:MOVES_SHOWN_MAX]
     brief = cluster_pb2.StatusResponse()
     brief.CopyFrom(answer)
-    del brief.moves[:], brief.nodes[:], brief.copies[COPIES_SHOWN_MAX:]
+    del brief.moves[:], brief.nodes[:], brief.copies[TRANSFERS_SHOWN_MAX:]
     brief.nodes.extend(each for each in answer.nodes if each.node.state != cluster_pb2.NODE_STATE_REMOVED)
     status = sorted_by_name(result_of(ClusterStatus, brief, moves=tuple(result_of(Move, move) for move in moves)))
     colours = {each.node.name: f"n{at % COLOURS}" for at, each in enumerate(status.nodes)}

@@ -308,10 +308,10 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "view", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
+    __slots__ = ("group", "replica_id", "transfer_id", "after_checksum", "accepts_changes", "is_release", "is_repair_only", "table_engine")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
-    VIEW_FIELD_NUMBER: _ClassVar[int]
+    TRANSFER_ID_FIELD_NUMBER: _ClassVar[int]
     AFTER_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
     IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
@@ -319,17 +319,17 @@ class SnapshotRequest(_message.Message):
     TABLE_ENGINE_FIELD_NUMBER: _ClassVar[int]
     group: int
     replica_id: int
-    view: int
+    transfer_id: int
     after_checksum: int
     accepts_changes: bool
     is_release: bool
     is_repair_only: bool
     table_engine: str
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., transfer_id: _Optional[int] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ..., is_repair_only: bool = ..., table_engine: _Optional[str] = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
-    VIEW_FIELD_NUMBER: _ClassVar[int]
+    __slots__ = ("transfer_id", "state", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes", "is_outrun", "table_part", "file_share")
+    TRANSFER_ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     IS_LAST_FIELD_NUMBER: _ClassVar[int]
     CHECKSUM_FIELD_NUMBER: _ClassVar[int]
@@ -340,7 +340,7 @@ class SnapshotChunk(_message.Message):
     IS_OUTRUN_FIELD_NUMBER: _ClassVar[int]
     TABLE_PART_FIELD_NUMBER: _ClassVar[int]
     FILE_SHARE_FIELD_NUMBER: _ClassVar[int]
-    view: int
+    transfer_id: int
     state: bytes
     is_last: bool
     checksum: int
@@ -351,7 +351,7 @@ class SnapshotChunk(_message.Message):
     is_outrun: bool
     table_part: bytes
     file_share: FileShare
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., table_part: _Optional[bytes] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, transfer_id: _Optional[int] = ..., state: _Optional[bytes] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ..., is_outrun: bool = ..., table_part: _Optional[bytes] = ..., file_share: _Optional[_Union[FileShare, _Mapping]] = ...) -> None: ...
 
 class FileShare(_message.Message):
     __slots__ = ("engine", "bytes")
@@ -1254,7 +1254,7 @@ class DescribeReply(_message.Message):
     leadership_blockers: _containers.RepeatedScalarFieldContainer[str]
     unhealthy_replicas: _containers.RepeatedCompositeFieldContainer[UnhealthyReplica]
     catching_up: _containers.ScalarMap[int, int]
-    copies: _containers.RepeatedCompositeFieldContainer[CopyState]
+    copies: _containers.RepeatedCompositeFieldContainer[TransferState]
     scrub: ScrubState
     unreachable_peers: _containers.RepeatedCompositeFieldContainer[UnreachablePeer]
     certificate_expires_in_s: float
@@ -1288,7 +1288,7 @@ class DescribeReply(_message.Message):
     clock_skew_s: float
     stop_phase: StopPhase
     history: bytes
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., catching_up: _Optional[_Mapping[int, int]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., healing_shortage: _Optional[str] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ..., has_outdated_rules: bool = ..., clock_skew_s: _Optional[float] = ..., stop_phase: _Optional[_Union[StopPhase, str]] = ..., history: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., catching_up: _Optional[_Mapping[int, int]] = ..., copies: _Optional[_Iterable[_Union[TransferState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., authority_expires_in_s: _Optional[float] = ..., certificate_lacks_host: bool = ..., certificate_error: _Optional[str] = ..., insecure: bool = ..., is_open: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., healing_shortage: _Optional[str] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ..., has_outdated_rules: bool = ..., clock_skew_s: _Optional[float] = ..., stop_phase: _Optional[_Union[StopPhase, str]] = ..., history: _Optional[bytes] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")
@@ -1348,7 +1348,7 @@ class UnhealthyReplica(_message.Message):
     reason: str
     def __init__(self, group: _Optional[int] = ..., status: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
-class CopyState(_message.Message):
+class TransferState(_message.Message):
     __slots__ = ("group", "source_id", "is_running", "bytes_done", "bytes_total", "bytes_per_s", "remaining_s", "attempts", "is_stalled", "reason", "message")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SOURCE_ID_FIELD_NUMBER: _ClassVar[int]

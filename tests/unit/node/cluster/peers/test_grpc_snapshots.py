@@ -38,7 +38,7 @@ class FakeSnapshots:
         try:
             for number in range(1, self.count + 1):
                 self.made = number
-                yield SnapshotChunk(view=number, changes=bytes(self.size))
+                yield SnapshotChunk(transfer_id=number, changes=bytes(self.size))
             if self.error is not None:
                 raise self.error
         finally:
@@ -48,7 +48,7 @@ class FakeSnapshots:
 async def views_of(peer: Peer, source: str, request: SnapshotRequest | None = None) -> list[int]:
     """The views of all received chunks. `FakeSnapshots` uses them as numbers."""
     async with aclosing(peer.transport.fetch_snapshot(source, request or SnapshotRequest(group=1))) as chunks:
-        return [chunk.view async for chunk in chunks]
+        return [chunk.transfer_id async for chunk in chunks]
 
 
 async def test_a_peer_receives_the_requested_chunks_in_order() -> None:
@@ -57,9 +57,9 @@ async def test_a_peer_receives_the_requested_chunks_in_order() -> None:
         connect_all(a, b)
         snapshots = FakeSnapshots(20)
         b.snapshots.server = snapshots
-        assert await views_of(a, "b", SnapshotRequest(group=7, view=3, after_checksum=9)) == list(range(1, 21))
+        assert await views_of(a, "b", SnapshotRequest(group=7, transfer_id=3, after_checksum=9)) == list(range(1, 21))
         ((peer_id, request),) = snapshots.requests
-        assert (peer_id, request.group, request.view, request.after_checksum) == ("a", 7, 3, 9)
+        assert (peer_id, request.group, request.transfer_id, request.after_checksum) == ("a", 7, 3, 9)
         assert snapshots.closed == 1
 
 
@@ -94,7 +94,7 @@ async def test_snapshots_are_sent_to_members_only() -> None:
         call = call_peer(channel, PeerMethod.SNAPSHOT)
         await authenticator().open_stream(call, "Snapshot", HELLO)
         await call.write(SnapshotRequest().SerializeToString())
-        assert await call.read() == SnapshotChunk(view=1, changes=bytes(10)).SerializeToString()
+        assert await call.read() == SnapshotChunk(transfer_id=1, changes=bytes(10)).SerializeToString()
 
 
 async def test_a_snapshot_from_an_unreachable_node_fails_at_once() -> None:
@@ -114,7 +114,7 @@ async def test_a_closed_snapshot_is_closed_at_the_sender() -> None:
         snapshots = FakeSnapshots(100_000, size=10_000)
         b.snapshots.server = snapshots
         chunks = a.transport.fetch_snapshot("b", SnapshotRequest(group=1))
-        assert (await anext(chunks)).view == 1
+        assert (await anext(chunks)).transfer_id == 1
         await chunks.aclose()
 
         async def is_closed() -> bool:
@@ -132,7 +132,7 @@ async def test_a_slow_receiver_slows_the_sender() -> None:
         b.snapshots.server = snapshots
         async with aclosing(a.transport.fetch_snapshot("b", SnapshotRequest(group=1))) as chunks:
             for expected in (1, 2, 3):
-                assert (await anext(chunks)).view == expected
+                assert (await anext(chunks)).transfer_id == expected
             counts = [0]
 
             async def has_stopped() -> bool:
@@ -143,7 +143,7 @@ async def test_a_slow_receiver_slows_the_sender() -> None:
             await poll_until(has_stopped)
             in_transit = snapshots.made - 3  # three have been received
             assert in_transit * snapshots.size <= KEPT_BYTES_MIN
-            assert (await anext(chunks)).view == 4
+            assert (await anext(chunks)).transfer_id == 4
 
 
 async def test_a_stop_ends_all_snapshots() -> None:

@@ -6,7 +6,7 @@ import pytest
 from support.raft_replica import harness
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
-from ringhold.node.cluster.replication.disk_health import AFTER_COPY_S, RECOVERY_S_MIN, DiskHealth
+from ringhold.node.cluster.replication.disk_health import AFTER_TRANSFER_S, RECOVERY_S_MIN, DiskHealth
 from ringhold.node.cluster.replication.events import DiskState
 from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
 from ringhold.node.state.raft.support import Support
@@ -95,7 +95,7 @@ def test_a_copy_excuses_slow_syncs() -> None:
     disk.replicas[1].invalidate_rows()
     assert disk.run(100, 0.7) is DiskState.HEALTHY
     del disk.replicas[1]
-    assert disk.run(AFTER_COPY_S, 0.7) is DiskState.HEALTHY
+    assert disk.run(AFTER_TRANSFER_S, 0.7) is DiskState.HEALTHY
     assert disk.run(15, 0.7) is DiskState.SLOW
 
 

@@ -141,7 +141,7 @@ async def test_the_log_is_given_up_before_clients_or_repairs_lose_room() -> None
             await write(nodes, range(90), per_s=30, size=10_000)
             reserve = nodes["n1"].replication.admission.reserve
             reserve.update(DiskSpace(free, 100 * MIB), 0)
-            reserve.reserve_copy(reserved)
+            reserve.reserve_transfer(reserved)
             await pass_time(2 * BOUNDS.recent_s)
             assert (log_of(nodes, "n1").size_bytes > BOUNDS.bytes_max) == is_kept
 

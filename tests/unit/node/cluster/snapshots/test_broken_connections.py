@@ -35,7 +35,7 @@ class OneCopy:
         engine = MemoryEngine()
         state = GroupState(configuration=initial_configuration(["b"]).encode())
         engine.write(WriteBatch({keyspace.state_key(1): add_checksum(state.SerializeToString()), **rows}))
-        self.copy = LiveTransfer(copy_id=1, group=1, reader=engine)
+        self.copy = LiveTransfer(transfer_id=1, group=1, reader=engine)
         self.chunks = 0
         self.is_sending = False
 

@@ -38,7 +38,7 @@ ROWS: list[Row] = [
 
 def make_chunk(rows: Sequence[Row], before: int, *, state: bytes, is_last: bool) -> SnapshotChunk:
     changes = RowChanges(keys=[key for key, _ in rows], values=[value for _, value in rows])
-    chunk = SnapshotChunk(view=7, state=state, changes=changes.SerializeToString(), is_last=is_last)
+    chunk = SnapshotChunk(transfer_id=7, state=state, changes=changes.SerializeToString(), is_last=is_last)
     chunk.checksum = checksum_of(chunk, before)
     return chunk
 
@@ -62,7 +62,7 @@ def received_rows(given: Sequence[SnapshotChunk]) -> list[Row]:
     view = before = 0
     for chunk in given:
         validate_chunk(chunk, view, before)
-        view, before = chunk.view, chunk.checksum
+        view, before = chunk.transfer_id, chunk.checksum
         rows += batch_of(chunk, GROUP).changes.items()
     return rows
 
@@ -127,11 +127,11 @@ def end_early(sent: list[SnapshotChunk]) -> None:
 
 
 def change_view(sent: list[SnapshotChunk]) -> None:
-    sent[1].view = 8
+    sent[1].transfer_id = 8
 
 
 def without_view(sent: list[SnapshotChunk]) -> None:
-    sent[0].view = 0
+    sent[0].transfer_id = 0
 
 
 CHANGES: list[Change] = [

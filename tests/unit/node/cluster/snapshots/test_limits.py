@@ -46,7 +46,7 @@ def request_snapshot(
     """Start a new stream, or resume one after a chunk."""
     request = SnapshotRequest(group=group)
     if after is not None:
-        request.view, request.after_checksum = after.view, after.checksum
+        request.transfer_id, request.after_checksum = after.transfer_id, after.checksum
     return sender.serve_snapshot(peer_id, request)
 
 
@@ -96,12 +96,12 @@ async def test_the_number_of_snapshots_sent_at_once_is_limited(monkeypatch: pyte
         one, two, three = (request_snapshot(sender, group=group) for group in (1, 2, 3))
         await anext(one)
         await anext(two)
-        assert sender.open_copies == 2
+        assert sender.open_transfers == 2
         assert await refusal_of(three) is SnapshotRefusal.BUSY
         async with aclosing(request_snapshot(sender, group=1)) as again:
             await anext(again)
-            assert sender.open_copies == 2
-            assert await refusal_of(one) is SnapshotRefusal.VIEW_CLOSED
+            assert sender.open_transfers == 2
+            assert await refusal_of(one) is SnapshotRefusal.TRANSFER_CLOSED
         assert [chunk.is_last async for chunk in two][-1]
         async with aclosing(request_snapshot(sender, group=3)) as three:
             assert (await anext(three)).changes
@@ -136,24 +136,24 @@ async def test_a_broken_stream_can_be_resumed_for_a_while(monkeypatch: pytest.Mo
     monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 100)
     async with groups_cluster(1) as nodes:
         await fill(nodes, 1, count=10)
-        monkeypatch.setattr(source, "COPY_KEEP_S", keep_s := 10.0)
+        monkeypatch.setattr(source, "TRANSFER_KEEP_S", keep_s := 10.0)
         sender = nodes["n1"].source
         stream = request_snapshot(sender)
         first = await anext(stream)
         await stream.aclose()
         await pass_time(keep_s - 1)
-        assert sender.open_copies == 1
-        assert await refusal_of(request_snapshot(sender, "n2", after=first)) is SnapshotRefusal.VIEW_CLOSED
-        assert await refusal_of(request_snapshot(sender, group=2, after=first)) is SnapshotRefusal.VIEW_CLOSED
+        assert sender.open_transfers == 1
+        assert await refusal_of(request_snapshot(sender, "n2", after=first)) is SnapshotRefusal.TRANSFER_CLOSED
+        assert await refusal_of(request_snapshot(sender, group=2, after=first)) is SnapshotRefusal.TRANSFER_CLOSED
         stream = request_snapshot(sender, after=first)
         second = await anext(stream)
-        chunks.validate_chunk(second, first.view, first.checksum)
+        chunks.validate_chunk(second, first.transfer_id, first.checksum)
         await pass_time(keep_s + 1)
-        assert sender.open_copies == 1
+        assert sender.open_transfers == 1
         await stream.aclose()
         await pass_time(keep_s + 2)
-        assert sender.open_copies == 0
-        assert await refusal_of(request_snapshot(sender, after=second)) is SnapshotRefusal.VIEW_CLOSED
+        assert sender.open_transfers == 0
+        assert await refusal_of(request_snapshot(sender, after=second)) is SnapshotRefusal.TRANSFER_CLOSED
 
 
 @virtual_time

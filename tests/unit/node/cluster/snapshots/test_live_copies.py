@@ -73,7 +73,7 @@ def test_the_target_has_the_rows_of_the_state_in_the_last_chunk(steps):
         rows_by_index.append(rows_of(source))
 
     write(WriteBatch(dict.fromkeys(ALL_KEYS, add_checksum(b"0"))))
-    copy = LiveTransfer(copy_id=1, group=1, reader=source)
+    copy = LiveTransfer(transfer_id=1, group=1, reader=source)
     for step in ["cut", "receive", *steps, *["cut", "receive"] * 200]:
         if isinstance(step, WriteBatch):
             write(step)
@@ -150,7 +150,7 @@ async def copying(*, aborted=0):
         await eventually(nodes.is_settled)
         assert (scene.counts.completed, scene.counts.aborted) == (1, aborted)
         assert rows_of(nodes["n3"].engine) == rows_of(nodes["n1"].engine)
-        await eventually(lambda: not nodes["n1"].source.open_copies)
+        await eventually(lambda: not nodes["n1"].source.open_transfers)
 
 
 @virtual_time
@@ -173,7 +173,7 @@ async def test_writes_that_outrun_the_link_are_slowed_down(leader):
         await scene.begin()
         for node in scene.nodes.nodes.values():
             node.replication.transfers.preferred_leaders = {1: leader}
-        await eventually(lambda: scene.nodes.leader_of(1) == leader and scene.nodes["n1"].source.outrun_copies)
+        await eventually(lambda: scene.nodes.leader_of(1) == leader and scene.nodes["n1"].source.outrun_transfers)
     assert scene.slowest_write_s < 1.0
 
 
@@ -208,7 +208,7 @@ async def test_a_target_that_hangs_holds_the_writers_only_once():
     async with copying() as scene:
         scene.write_interval_s, scene.chunk_s = 0.02, 0.1
         await scene.begin()
-        await eventually(lambda: scene.nodes["n1"].source.outrun_copies)
+        await eventually(lambda: scene.nodes["n1"].source.outrun_transfers)
         scene.chunk_s = 5.0
         await pass_time(3 * brake.WAIT_S_MAX)
         scene.slowest_write_s = scene.chunk_s = 0.0
@@ -240,7 +240,7 @@ async def test_changed_keys_keep_to_their_memory():
         scene.nodes["n1"].source._changed_bytes_max = 500
         scene.is_broken = True
         await eventually(lambda: scene.counts.aborted)
-        assert not scene.nodes["n1"].source.open_copies
+        assert not scene.nodes["n1"].source.open_transfers
         scene.is_broken = False
 
 
@@ -265,7 +265,7 @@ def test_the_walk_gets_the_half_of_the_stream_that_writers_leave(sizes, monkeypa
     monkeypatch.setattr(changed_keys, "RECENT_BYTES_MAX", 150)
     keys, engine = [keyspace.row_key(1, b"%03d" % number) for number in range(100)], MemoryEngine()
     engine.write(WriteBatch(dict.fromkeys(keys, add_checksum(bytes(400)))))
-    copy, lead = LiveTransfer(copy_id=1, group=1, reader=engine), 0.0
+    copy, lead = LiveTransfer(transfer_id=1, group=1, reader=engine), 0.0
     for _ in range(220):
         if copy.next_chunk().is_last:
             return
@@ -287,7 +287,7 @@ async def test_a_copy_that_has_met_a_full_disk_needs_no_room_for_rows_that_came_
         for number in count():
             await propose(source, 1, set_of(b"0", bytes(20_000), []), request_id=b"again %d" % number)
             await eventually(
-                lambda: not any(each.copy.changed.is_due for each in scene.nodes["n1"].source._copies.values())
+                lambda: not any(each.transfer.changed.is_due for each in scene.nodes["n1"].source._transfers.values())
             )
             if scene.counts.running[1].bytes > 6 * source.replica_set.disk_bytes(1):
                 break

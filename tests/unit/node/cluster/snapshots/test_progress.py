@@ -47,7 +47,7 @@ async def repairing(*groups: int, duration_s: int) -> AsyncIterator[GroupsCluste
 
 
 def verdicts(nodes: GroupsCluster) -> list[tuple[bool, str]]:
-    return [(copy.is_stalled, copy.reason) for copy in nodes["n3"].installer.copies()]
+    return [(copy.is_stalled, copy.reason) for copy in nodes["n3"].installer.transfers()]
 
 
 def spoil(nodes: GroupsCluster, attempts: int) -> None:
@@ -75,12 +75,12 @@ async def test_a_copy_ends_when_it_has_said(rewrites: int) -> None:
         while not target.counts.completed:
             elapsed_s = nodes.clock.now() - began
             if 5 < elapsed_s < 15:
-                predicted_s.append(elapsed_s + target.copies()[0].remaining_s)
+                predicted_s.append(elapsed_s + target.transfers()[0].remaining_s)
             for _ in range(rewrites):
                 await write(nodes, 1, 0)
             await pass_time(0.1)
         assert (min(predicted_s), max(predicted_s)) == pytest.approx([nodes.clock.now() - began] * 2, rel=0.15)
-        assert target.copies() == []
+        assert target.transfers() == []
 
 
 @virtual_time
@@ -89,7 +89,7 @@ async def test_waiting_behind_a_moving_copy_is_no_stall() -> None:
     async with repairing(1, 2, 3, duration_s=100) as nodes:
         spoil(nodes, attempts=1)
         await pass_time(STALLED_S + 10)
-        states = sorted((copy.is_running, copy.attempts) for copy in nodes["n3"].installer.copies())
+        states = sorted((copy.is_running, copy.attempts) for copy in nodes["n3"].installer.transfers())
         assert states == [(False, 0), (False, 1), (True, 1)]
         assert verdicts(nodes) == [(False, "")] * 3
 
@@ -102,7 +102,7 @@ async def test_copies_that_fail_in_turn_are_stalled() -> None:
         nodes.network.on_chunk = break_stream
         await pass_time(10)
         assert sorted(verdicts(nodes)) == [(False, ""), (False, "NO_DATA")]
-        assert not any(copy.HasField("remaining_s") for copy in nodes["n3"].installer.copies())
+        assert not any(copy.HasField("remaining_s") for copy in nodes["n3"].installer.transfers())
         await pass_time(STALLED_S + 5)
         assert verdicts(nodes) == [(True, "NO_DATA")] * 2
 
@@ -138,6 +138,6 @@ async def test_a_third_attempt_counts_as_stalled_although_it_moves() -> None:
         spoil(nodes, attempts=2)
         await eventually(lambda: verdicts(nodes) == [(True, "REPEATING")])
         failure = [figures["reason"] for _, event, figures in nodes.events if event == "snapshot_aborted"][-1]
-        assert nodes["n3"].installer.copies()[0].message == f"begun 3 times, last after this failure: {failure}"
+        assert nodes["n3"].installer.transfers()[0].message == f"begun 3 times, last after this failure: {failure}"
         await pass_time(10)
         assert verdicts(nodes) == []

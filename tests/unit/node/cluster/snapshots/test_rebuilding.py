@@ -139,7 +139,7 @@ def test_an_interrupted_snapshot_is_resumed() -> None:
             await eventually(nodes.is_settled)
             counts = nodes["n3"].installer.counts
             assert (counts.completed, counts.aborted) == (1, 1 if at == 1 else 0)
-            assert len({chunk.view for _, _, chunk in nodes.network.chunks}) == (2 if at == 1 else 1)
+            assert len({chunk.transfer_id for _, _, chunk in nodes.network.chunks}) == (2 if at == 1 else 1)
             assert_equal(nodes)
             return interruption.count
 
@@ -152,7 +152,7 @@ def test_an_interrupted_snapshot_is_resumed() -> None:
 @virtual_time
 async def test_a_snapshot_starts_again_if_its_source_has_given_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first installation is aborted, and nothing of it remains."""
-    monkeypatch.setattr(source, "COPY_KEEP_S", 10)
+    monkeypatch.setattr(source, "TRANSFER_KEEP_S", 10)
     async with groups_cluster(1, config=CONFIG) as nodes:
         await make_n3_need_a_snapshot(nodes)
 
@@ -164,11 +164,11 @@ async def test_a_snapshot_starts_again_if_its_source_has_given_it_up(monkeypatch
         nodes.restart("n3")
         await eventually(lambda: nodes["n3"].installer.counts.running)
         await pass_time(13)
-        assert nodes["n1"].source.open_copies == 0
+        assert nodes["n1"].source.open_transfers == 0
         nodes.network.heal()
         await eventually(nodes.is_settled)
         assert (nodes["n3"].installer.counts.aborted, nodes["n3"].installer.counts.completed) == (1, 1)
-        assert len({chunk.view for _, _, chunk in nodes.network.chunks}) == 2
+        assert len({chunk.transfer_id for _, _, chunk in nodes.network.chunks}) == 2
         assert_equal(nodes)
 
 

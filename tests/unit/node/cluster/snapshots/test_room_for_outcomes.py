@@ -54,7 +54,7 @@ async def test_a_snapshot_whose_outcomes_do_not_fit_is_refused_before_it_deletes
         target = nodes["n3"]
         await pass_time(8)
         assert target.replication.replica_set.is_healthy(1)
-        assert [(each.reason, each.attempts) for each in target.installer.copies()] == [("NO_ROOM", 0)]
+        assert [(each.reason, each.attempts) for each in target.installer.transfers()] == [("NO_ROOM", 0)]
         target.installer._disk_reserve.update(DiskSpace(DEVICE_BYTES, DEVICE_BYTES), 0)
         await pass_time(15)
         assert target.installer.counts.completed == 1

@@ -50,7 +50,7 @@ async def copy_under_writes(rng):
     tables = TableWalk(
         tables=MemoryTables(source, rng, 0.1), may_begin=lambda: True, now=count(step=0.25).__next__, report_failure=str
     )
-    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
     rows_by_index, in_transit = [], []
 
@@ -75,7 +75,7 @@ async def copy_under_writes(rng):
             target.write(installation.accept(in_transit.pop(0)))
             if installation.table_part:
                 await receiver.store(installation.table_part)
-        elif step == "break" and installation.view:
+        elif step == "break" and installation.transfer_id:
             in_transit.clear()
             assert copy.rewind(installation.request)
     assert rows_of(target) == rows_by_index[installation.state.applied_index]
@@ -104,8 +104,8 @@ PART = TablePart(0, 1, 9, 3, False, False, row_key(1, b"a"), b"content")
 )
 def test_a_wrong_part_is_refused(encoded, engine, reason):
     """Also with the right checksum, which covers the part."""
-    installation = Installation(1, "n1", 0, table_engine=engine, view=1)
-    chunk = SnapshotChunk(view=1, changes=b"", table_part=encoded)
+    installation = Installation(1, "n1", 0, table_engine=engine, transfer_id=1)
+    chunk = SnapshotChunk(transfer_id=1, changes=b"", table_part=encoded)
     chunk.checksum = checksum_of(chunk, 0)
     with pytest.raises(InvalidChunk, match=reason):
         installation.accept(chunk)
@@ -123,7 +123,7 @@ def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
     tables = TableWalk(
         tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
     )
-    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
     for now in range(60):
         while copy.prepare():
@@ -147,7 +147,7 @@ def test_an_unused_export_is_abandoned(monkeypatch):
     tables = TableWalk(
         tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
     )
-    copy = LiveTransfer(copy_id=1, group=1, reader=source, tables=tables)
+    copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
     for now in range(200):
         copy.check_export(has_room=True)

@@ -8,10 +8,10 @@ from support.gossip import member
 from support.ring_nodes import node_record
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import (
-    CopyState,
     DescribeReply,
     LedGroup,
     TransactionCounts,
+    TransferState,
     UnhealthyReplica,
 )
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import REPLICA_STATUS_HEALTHY, ReplicaRecord
@@ -291,8 +291,8 @@ def test_messages_have_a_limited_length() -> None:
 def test_a_stalled_copy_is_named(voters: str, expected: str) -> None:
     """It degrades the cluster only if a voter waits for it. Other copies, and those of no group, are no problem."""
     report = report_of(Case(expected, topology=topology("abcd"), voters={1: voters}))
-    stalled = [CopyState(group=group, source_id="a", is_stalled=True, message="no room") for group in (1, 999)]
-    report.descriptions["c"].copies.extend([CopyState(group=2, is_running=True), *stalled])
+    stalled = [TransferState(group=group, source_id="a", is_stalled=True, message="no room") for group in (1, 999)]
+    report.descriptions["c"].copies.extend([TransferState(group=2, is_running=True), *stalled])
     health, (problem,) = judge_health(report)
     assert (cluster_pb2.ClusterHealth.Name(health), problem.reason) == (f"CLUSTER_HEALTH_{expected}", "COPY_STALLED")
     source, target = (report.topology.node(each).name for each in "ac")

@@ -10,7 +10,7 @@ from support.ring_nodes import node_record
 
 from ringhold.node.cluster.replication.spread import Spread
 from ringhold.node.control.rebalance.steps import (
-    COPIES_PER_TARGET_MAX,
+    TRANSFERS_PER_TARGET_MAX,
     AddLearner,
     Placement,
     RunningTransfers,
@@ -103,5 +103,5 @@ def test_the_promotions_beside_three_voters(targets: str, learners: str, unable:
 def test_waiting_learners_do_not_hold_up_other_copies() -> None:
     copying = Placement(1, "b1", 1, True, ("a1", "b1", "c1"), ("a2",))
     waiting = replace(copying, waiting_learners=frozenset({"a2"}))
-    assert not RunningTransfers([copying] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
-    assert RunningTransfers([waiting] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
+    assert not RunningTransfers([copying] * TRANSFERS_PER_TARGET_MAX).has_room("b1", "a2")
+    assert RunningTransfers([waiting] * TRANSFERS_PER_TARGET_MAX).has_room("b1", "a2")

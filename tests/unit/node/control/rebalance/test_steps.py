@@ -7,9 +7,9 @@ from support.ring_nodes import node_records, with_targets
 
 from ringhold.node.control.rebalance.room import Host
 from ringhold.node.control.rebalance.steps import (
-    COPIES_PER_SOURCE_MAX,
-    COPIES_PER_TARGET_MAX,
     REMOVALS_PER_ROUND_MAX,
+    TRANSFERS_PER_SOURCE_MAX,
+    TRANSFERS_PER_TARGET_MAX,
     AddLearner,
     MembershipStep,
     Placement,
@@ -83,10 +83,10 @@ def test_copies_are_limited_per_target_and_per_source() -> None:
         for group in range(1, 9)
     }
     steps = next_steps(topology, placements, lambda node: True)
-    assert len(steps) == COPIES_PER_TARGET_MAX
+    assert len(steps) == TRANSFERS_PER_TARGET_MAX
     placements = {group: each for group, each in placements.items() if each.leader == ids[0]}
     more = {group + 4: Placement(group + 4, ids[0], 1, True, (ids[0], ids[1]), ()) for group in (1, 3)}
-    assert len(next_steps(topology, placements | more, lambda node: True)) <= COPIES_PER_SOURCE_MAX
+    assert len(next_steps(topology, placements | more, lambda node: True)) <= TRANSFERS_PER_SOURCE_MAX
 
 
 @pytest.mark.parametrize("voters", [(0, 1, 3), (0, 1)], ids=["dead voter", "missing voter"])

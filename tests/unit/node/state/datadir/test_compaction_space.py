@@ -76,11 +76,11 @@ async def test_a_load_stops_while_its_merge_fits(disk):
     with closing(Store(disk, RESERVE_BYTES)) as store:
         await store.fill()
         with pytest.raises(NoRoom):
-            store.reserve.reserve_copy(MIB)
+            store.reserve.reserve_transfer(MIB)
         await store.catch_up()
         assert not store.reserve.is_short
         assert not store.warnings()
-        store.reserve.reserve_copy(MIB)
+        store.reserve.reserve_transfer(MIB)
         before = shutil.disk_usage(disk).free
         store.engine.write(WriteBatch(dict.fromkeys(store.keys[::2])))
         while await store.engine.maintain():

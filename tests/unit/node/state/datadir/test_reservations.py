@@ -36,28 +36,28 @@ def write(reserve: Reserve, reservation: TransferReservation, size: int) -> None
 
 def test_reservations_add_up_until_they_are_released() -> None:
     reserve = reserve_with(FLOOR + 1_000)
-    first = reserve.reserve_copy(600)
+    first = reserve.reserve_transfer(600)
     with pytest.raises(NoRoom) as refused:
-        reserve.reserve_copy(600)
+        reserve.reserve_transfer(600)
     assert refused.value.missing_bytes == 200
     first.release()
     first.release()
-    reserve.reserve_copy(600)
+    reserve.reserve_transfer(600)
     assert reserve.reserved_bytes == 600
 
 
 def test_what_a_copy_has_written_does_not_count_twice() -> None:
     reserve = reserve_with(FLOOR + 1_000)
-    write(reserve, reserve.reserve_copy(600), 400)
-    reserve.reserve_copy(400)
+    write(reserve, reserve.reserve_transfer(600), 400)
+    reserve.reserve_transfer(400)
     assert reserve.reserved_bytes == 500
 
 
 @pytest.mark.parametrize(("expected", "replaced"), [(0, 0), (100, 0), (100, 100), (0, 100)])
 def test_a_copy_that_outgrows_its_estimate_leaves_room_for_clients_and_other_copies(expected, replaced) -> None:
     reserve = reserve_with(FLOOR + 2_000)
-    reserve.reserve_copy(500)
-    reservation = reserve.reserve_copy(expected, replaced_bytes=replaced)
+    reserve.reserve_transfer(500)
+    reservation = reserve.reserve_transfer(expected, replaced_bytes=replaced)
     with pytest.raises(NoRoom):
         write(reserve, reservation, 2_000)
     assert FLOOR + 500 <= reserve.space.free_bytes < FLOOR + 600
@@ -65,7 +65,7 @@ def test_a_copy_that_outgrows_its_estimate_leaves_room_for_clients_and_other_cop
 
 def test_clients_may_take_what_a_copy_has_reserved() -> None:
     reserve = reserve_with(FLOOR + 1_000)
-    reservation = reserve.reserve_copy(1_000)
+    reservation = reserve.reserve_transfer(1_000)
     assert reserve.admits(500)
     reserve.charge(500)
     with pytest.raises(NoRoom):
@@ -76,8 +76,8 @@ def test_a_full_member_replaces_its_rows_by_no_larger_ones_until_the_device_has_
     reserve = reserve_with(RESERVE - 1)
     for expected, replaced in [(101, 100), (0, 0)]:
         with pytest.raises(NoRoom):
-            reserve.reserve_copy(expected, replaced_bytes=replaced)
-    reservation = reserve.reserve_copy(100, replaced_bytes=100)
+            reserve.reserve_transfer(expected, replaced_bytes=replaced)
+    reservation = reserve.reserve_transfer(100, replaced_bytes=100)
     write(reserve, reservation, 400)
     with pytest.raises(NoRoom):
         write(reserve, reservation, 400)
@@ -88,13 +88,13 @@ def test_a_replacement_may_add_the_temporary_rows_that_fit(free_bytes: int, spar
     """But no records."""
     for growth, temporary in [(spare_bytes + 1, spare_bytes + 1), (spare_bytes, spare_bytes - 1)]:
         with pytest.raises(NoRoom):
-            reserve_with(free_bytes).reserve_copy(100 + growth, replaced_bytes=100, added_temporary_bytes=temporary)
-    reserve_with(free_bytes).reserve_copy(100 + spare_bytes, replaced_bytes=100, added_temporary_bytes=spare_bytes)
+            reserve_with(free_bytes).reserve_transfer(100 + growth, replaced_bytes=100, added_temporary_bytes=temporary)
+    reserve_with(free_bytes).reserve_transfer(100 + spare_bytes, replaced_bytes=100, added_temporary_bytes=spare_bytes)
 
 
 def test_a_replacement_stops_at_the_reserve_if_the_old_rows_keep_their_space() -> None:
     reserve = reserve_with(FLOOR)
-    reservation = reserve.reserve_copy(5_000, replaced_bytes=5_000)
+    reservation = reserve.reserve_transfer(5_000, replaced_bytes=5_000)
     with pytest.raises(NoRoom):
         write(reserve, reservation, 400)
     assert RESERVE <= reserve.space.free_bytes < RESERVE + 100
@@ -102,7 +102,7 @@ def test_a_replacement_stops_at_the_reserve_if_the_old_rows_keep_their_space() -
 
 def test_compressed_rows_use_up_their_reservation_at_their_real_size() -> None:
     reserve = reserve_with(FLOOR + 1_000)
-    reserve.reserve_copy(500, file_ratio=0.25).use(800)
+    reserve.reserve_transfer(500, file_ratio=0.25).use(800)
     assert reserve.reserved_bytes == 250
 
 
@@ -110,8 +110,8 @@ def test_a_full_member_keeps_rows_whose_space_a_copy_could_not_reuse() -> None:
     """Unless deleting them ends the shortage. Even then it writes nothing before their space is free."""
     reserve = reserve_with(RESERVE - 1)
     with pytest.raises(NoRoom):
-        reserve.reserve_copy(600, replaced_bytes=600, reuses_space=False)
-    reservation = reserve.reserve_copy(600, replaced_bytes=900, reuses_space=False)
+        reserve.reserve_transfer(600, replaced_bytes=600, reuses_space=False)
+    reservation = reserve.reserve_transfer(600, replaced_bytes=900, reuses_space=False)
     with pytest.raises(NoRoom):
         reservation.use(20)
 
@@ -123,7 +123,7 @@ def test_a_copy_to_a_full_disk_stops_before_the_engine_fails(kind: str, tmp_path
     with small_disk(tmp_path / "disk", "19m") as disk, closing(open_engine(kind, disk / "engine")) as engine:
         reserve = Reserve(20 * MIB)
         reserve.update(read_disk_space(disk), 0)
-        reservation = reserve.reserve_copy(MIB, replaced_bytes=MIB, reuses_space=engine.reuses_space_at_once)
+        reservation = reserve.reserve_transfer(MIB, replaced_bytes=MIB, reuses_space=engine.reuses_space_at_once)
         with suppress(NoRoom):
             for number in range(100):
                 reservation.use(MIB // 4)
