@@ -1,4 +1,4 @@
-"""A store for py-key-value, which FastMCP keeps its state in. See docs/guide/key-value-and-limits.md."""
+"""A store for py-key-value, which FastMCP keeps its state in. See docs/guide/frameworks.md."""
 
 import json
 from collections.abc import Sequence

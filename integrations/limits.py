@@ -1,4 +1,4 @@
-"""Storages for `limits`, and thereby for Flask-Limiter and SlowAPI. See docs/guide/key-value-and-limits.md.
+"""Storages for `limits`, and thereby for Flask-Limiter and SlowAPI. See docs/guide/frameworks.md.
 
 Importing this module registers the schemes `ringhold` and `async+ringhold` of their URLs.
 """

@@ -7,7 +7,7 @@ This file is refused, because the wrong choice would store wrong records and rep
     Town;Area, km2
     Bonn;141,1
 
-See docs/reference/files.md.
+See docs/guide/import-and-export.md.
 """
 
 from collections.abc import Sequence

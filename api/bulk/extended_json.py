@@ -1,4 +1,4 @@
-"""Tells which paths reach the values in a file of mongoexport. See docs/guide/from-postgresql-and-mongodb.md.
+"""Tells which paths reach the values in a file of mongoexport. See docs/guide/migrating.md.
 
 MongoDB's Extended JSON writes a date, a decimal or an ID as an object, such as `{"$date": "2026-01-31T12:00:00Z"}`. An
 import stores that *wrapper* as it is, so a filter on the field matches nothing, while one on `created.$date` works.
@@ -38,7 +38,7 @@ WRAPPER_START = re.compile(rb'"[^"]{,100}+"\s*+:[\s\[]*+\{\s*+"\$\w++"\s*+:\s*+\
 
 FIELDS_MAX = 1_000
 PATHS_SHOWN_MAX = 20
-GUIDE = "docs/guide/from-postgresql-and-mongodb.md"
+GUIDE = "docs/guide/migrating.md"
 
 
 class ExtendedJsonFields:

@@ -1,6 +1,6 @@
 """The fields of an exported record in JSON Lines and CSV, in both directions. Every record is read back exactly.
 
-The JSON is that of core/language/documents/json_forms.py. See docs/reference/files.md.
+The JSON is that of core/language/documents/json_forms.py. See docs/guide/import-and-export.md.
 """
 
 import csv

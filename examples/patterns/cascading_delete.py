@@ -1,4 +1,4 @@
-"""A cascading delete that survives a crash. See docs/guide/from-postgresql-and-mongodb.md."""
+"""A cascading delete that survives a crash. See docs/guide/recipes.md."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""Stores a pandas DataFrame, and builds others from queries. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Stores a pandas DataFrame, and builds others from queries. See docs/guide/import-and-export.md."""
 
 from dataclasses import asdict, dataclass
 

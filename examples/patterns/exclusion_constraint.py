@@ -1,4 +1,4 @@
-"""Bookings that never overlap. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Bookings that never overlap. See docs/guide/recipes.md."""
 
 from dataclasses import dataclass
 from datetime import date

@@ -1,4 +1,4 @@
-"""Joins and foreign keys. See docs/guide/patterns.md."""
+"""Joins and foreign keys. See docs/guide/recipes.md."""
 
 from dataclasses import dataclass
 

@@ -1,4 +1,4 @@
-"""Imports the output of mongoexport as plain JSON. See docs/guide/from-postgresql-and-mongodb.md."""
+"""Imports the output of mongoexport as plain JSON. See docs/guide/migrating.md."""
 
 import json
 from base64 import b64decode

@@ -1,4 +1,4 @@
-"""Full-text search, ranked with BM25, on an index of terms. See docs/guide/patterns.md."""
+"""Full-text search, ranked with BM25, on an index of terms. See docs/guide/recipes.md."""
 
 import math
 import unicodedata

@@ -1,4 +1,4 @@
-"""The result backend for Celery, which the URLs `ringhold://…` select. See docs/guide/django-and-celery.md."""
+"""The result backend for Celery, which the URLs `ringhold://…` select. See docs/guide/frameworks.md."""
 
 from .backend import RingholdBackend
 

@@ -1,1 +1,1 @@
-"""The cache backend and the session backend for Django. See docs/guide/django-and-celery.md."""
+"""The cache backend and the session backend for Django. See docs/guide/frameworks.md."""

@@ -1,4 +1,4 @@
-"""The cache backend for Django. See docs/guide/django-and-celery.md.
+"""The cache backend for Django. See docs/guide/frameworks.md.
 
 Values are converted by the serializer of Django's own backend for Redis, which pickles everything but integers.
 """

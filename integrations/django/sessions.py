@@ -1,4 +1,4 @@
-"""The session backend for Django, with an index from users to their sessions. See docs/guide/django-and-celery.md."""
+"""The session backend for Django, with an index from users to their sessions. See docs/guide/frameworks.md."""
 
 from contextlib import suppress
 from hashlib import sha256

@@ -1,4 +1,4 @@
-"""A checkpointer and a store for LangGraph. See docs/guide/langgraph.md."""
+"""A checkpointer and a store for LangGraph. See docs/guide/frameworks.md."""
 
 from ...core.host.installation import imports_of_extra
 

@@ -66,7 +66,8 @@ def test_the_guide_prints_what_it_says(
     monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
     markdown = page.read_text().replace('Client.local("./', f'Client.local("{tmp_path}/')
     markdown = markdown.replace("127.0.0.1:50053", shared_three[1].grpc)
-    programs = re.findall(r"^```python\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE)
+    blocks = re.findall(r"^```python\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE)
+    programs = [block for block in blocks if "from ringhold" in block]  # the others quote examples/patterns
     assert programs
     for program in programs:
         exec(program.replace("127.0.0.1:50051", shared_three[0].grpc), {})

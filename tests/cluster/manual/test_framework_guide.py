@@ -1,4 +1,4 @@
-"""The examples of docs/guide/django-and-celery.md. `make integrations-test` has the tests of these backends."""
+"""Django and Celery in docs/guide/frameworks.md. `make integrations-test` runs its other examples."""
 
 import re
 import subprocess
@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs" / "guide" / "django-and-celery.md"
-SETTINGS, DJANGO, CELERY = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
+GUIDE = Path(__file__).resolve().parents[3] / "docs" / "guide" / "frameworks.md"
+SETTINGS, DJANGO, CELERY, *_ = re.findall(r"^```python\n(.*?)^```", GUIDE.read_text(), re.DOTALL | re.MULTILINE)
 
 WITH_A_WORKER = """
 from celery.contrib.testing.worker import start_worker

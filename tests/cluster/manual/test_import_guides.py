@@ -1,4 +1,4 @@
-"""The commands in the guides to importing and to moving data from MongoDB run as they stand."""
+"""The commands in the guides to importing and to migrating from other databases run as they stand."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ pytestmark = pytest.mark.long
 GUIDES = Path(__file__).parents[3] / "docs" / "guide"
 
 
-@pytest.mark.parametrize("page", ["import-and-export", "from-postgresql-and-mongodb"])
+@pytest.mark.parametrize("page", ["import-and-export", "migrating"])
 def test_the_guide_prints_what_it_says(page: str, tmp_path: Path) -> None:
     """A warning would be output that the page lacks."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "2"])

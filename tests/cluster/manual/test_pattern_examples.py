@@ -1,4 +1,4 @@
-"""The programs in examples/patterns, which docs/guide/patterns.md and from-postgresql-and-mongodb.md quote."""
+"""The programs in examples/patterns, which the guides quote."""
 
 import re
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[3]
 PROGRAMS = sorted((ROOT / "examples" / "patterns").glob("*.py"))
-GUIDES = [ROOT / "docs" / "guide" / name for name in ("patterns.md", "from-postgresql-and-mongodb.md")]
+GUIDES = [ROOT / "docs" / "guide" / f"{name}.md" for name in ("recipes", "migrating", "import-and-export", "patches")]
 
 
 @pytest.mark.parametrize("path", PROGRAMS, ids=lambda path: path.stem)
@@ -27,10 +27,11 @@ def test_the_program_prints_what_it_says(
 
 
 def test_the_guides_quote_the_programs() -> None:
-    """They name every program, and each of their code blocks is an excerpt from one."""
+    """They name every program, and each of their code blocks without imports is an excerpt from one."""
     guide = "".join(page.read_text() for page in GUIDES)
     assert sorted(re.findall(r"`(\w+\.py)`", guide)) == [path.name for path in PROGRAMS]
     blocks = re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE)
+    excerpts = [block for block in blocks if "from ringhold import" not in block]
     source = "".join(path.read_text() for path in PROGRAMS)
-    assert blocks
-    assert [block for block in blocks if block not in source and indent(block, "    ") not in source] == []
+    assert excerpts
+    assert [block for block in excerpts if block not in source and indent(block, "    ") not in source] == []

@@ -1,4 +1,4 @@
-"""One script runs against Ringhold and against etcd. docs/guide/from-etcd-and-redis.md explains the differences."""
+"""One script runs against Ringhold and against etcd. docs/guide/migrating.md explains the differences."""
 
 import json
 import re

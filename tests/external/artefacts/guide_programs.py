@@ -9,7 +9,8 @@ from pathlib import Path
 
 endpoint = os.environ["RINGHOLD_ENDPOINTS"].split(",")[0]
 for page in sys.argv[1:]:
-    programs = re.findall(r"^```python\n(.*?)^```", Path(page).read_text(), re.DOTALL | re.MULTILINE)
+    blocks = re.findall(r"^```python\n(.*?)^```", Path(page).read_text(), re.DOTALL | re.MULTILINE)
+    programs = [block for block in blocks if "from ringhold" in block]  # the others quote examples/patterns
     assert programs, page
     for program in programs:
         with redirect_stdout(io.StringIO()) as printed:

@@ -58,7 +58,7 @@ def test_examples_of_the_guide(form: Format) -> None:
         Record(b"photo", b"\xff\xd8\xff", 1, 1),
     ]
     content = exported(records, form, 1_769_860_800_000).decode().replace("\r\n", "\n")
-    assert f"\n{content}```" in (Path(__file__).parents[4] / "docs/reference/files.md").read_text()
+    assert f"\n{content}```" in (Path(__file__).parents[4] / "docs/guide/import-and-export.md").read_text()
 
 
 def test_a_terminal_gets_no_control_characters() -> None:
