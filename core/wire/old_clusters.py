@@ -25,7 +25,7 @@ def level_too_low(feature_level: int) -> RingholdError:
         f"this client needs feature level {CLUSTER_LEVEL_MIN}, and the cluster {has}, so nothing was changed. "
         f"If `ringhold status` shows {OLDEST_RELEASE} or later on all nodes, run `ringhold cluster upgrade`. "
         "Otherwise use the client of the nodes' release, or stop all nodes, copy their directories and start them "
-        "with this release (docs/operate/upgrade-older.md)"
+        "with this release (docs/operate/upgrade.md)"
     )
     details = {"needed_level": str(CLUSTER_LEVEL_MIN), "feature_level": str(feature_level)}
     return error_for(Reason.FEATURE_NOT_ENABLED, message, details)

@@ -1,6 +1,6 @@
 """`upgrade`: converts the data directories of a stopped cluster from storage format 1.
 
-See docs/operate/upgrade-older.md.
+See docs/operate/upgrade.md.
 """
 
 from pathlib import Path
