@@ -12,7 +12,7 @@ from pathlib import Path
 
 from .nodes import NodeProcess, wait_until
 from .ports import free_ports
-from .stock_clients import guide_block
+from .stock_clients import documented_nginx_config
 
 NGINX_CONFIG = """
 daemon off; master_process off; pid pid; events {{ worker_connections 1024; }}
@@ -82,7 +82,7 @@ def nginx(nodes: Sequence[str], folder: Path, certificates: Path | None = None) 
     (port,) = free_ports(1)
     servers_with_same_options = r"server 10\.0\.0\.1:50051(.*);\n(?: *server 10\.0\.0\.\d:50051\1;\n)+"
     upstream = "".join(rf"server {node}\1;\n" for node in nodes)
-    guide = re.sub(servers_with_same_options, upstream, guide_block("nginx"))
+    guide = re.sub(servers_with_same_options, upstream, documented_nginx_config())
     guide = without_tls(guide) if certificates is None else guide.replace("/etc/nginx/certs", str(certificates))
     if nginx_version() < (1, 25, 1):
         guide = re.sub(r";\n *http2 on;", " http2;", guide)

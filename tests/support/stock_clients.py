@@ -50,8 +50,9 @@ END_TIMEOUT_S = 150.0
 DEADLINE_EXCEEDED = 4
 
 
-def guide_block(language: str) -> str:
-    (block,) = re.findall(rf"^```{language}\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
+def documented_nginx_config() -> str:
+    page = (ROOT / "docs" / "guide" / "load-balancers.md").read_text()
+    (block,) = re.findall(r"^```nginx\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     return block
 
 

@@ -44,6 +44,7 @@ GUIDES = (
     "recipes",
     "retries",
     "import-and-export",
+    "other-languages",
 )
 PAGES = (
     ROOT / "README.md",

@@ -462,7 +462,7 @@ def test_the_directory_of_a_removed_node_is_refused(tmp_path: Path) -> None:
 @pytest.mark.exhaustive
 def test_the_guide_prints_what_it_says(tmp_path: Path) -> None:
     """A single server passes `health`, and `Client.local` opens its directory again."""
-    markdown = GUIDE.read_text()
+    markdown, _ = GUIDE.read_text().split("## Grow into a cluster")  # tests/cluster/manual runs the rest
     (tmp_path / "visits.py").write_text(re.findall(r"```python\n(.*?)```", markdown, re.DOTALL)[0])
     address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import pytest
-from support.stock_clients import ROOT, guide_block
+from support.stock_clients import ROOT, documented_nginx_config
 
 from ringhold.node.server.methods import BACKUPS, KV, METHODS, QUERIES, SIMPLE, TURNS, Method
 
@@ -68,7 +68,7 @@ def test_each_method_is_retried_where_that_is_safe(config: str) -> None:
 
 def test_nginx_knows_the_writes_that_need_an_id() -> None:
     """Its pattern matches them, unless the header precedes the path."""
-    (pattern,) = re.findall(r"~(\S+) 4;", guide_block("nginx"))
+    (pattern,) = re.findall(r"~(\S+) 4;", documented_nginx_config())
     methods = [method for method in METHODS.values() if is_for_applications(method)]
     matched = [method.name for method in methods if re.search(pattern, f"/{method.name}")]
     assert matched == [method.name for method in methods if needs_an_id(method)]
