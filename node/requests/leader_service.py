@@ -1,5 +1,7 @@
 """Serves the calls that other nodes forward to this one, because it leads their groups (router/forwarding.py).
 
+The node builds a `LeaderSide`, and gives its `LeaderService` to the connections from other nodes.
+
 Most forwarded calls are a Get of one key or one small write. Gateways *pack* many of those into one compact message,
 and the exchange (peers/exchange.py) passes each to `read_now` or `propose_now`. These two never wait. If a call would
 have to wait or is invalid, they decline it, and the exchange passes it on as an ordinary request.
@@ -12,7 +14,8 @@ A command that no replica can parse would stop the whole group, so the leader ch
 """
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+import random
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple
@@ -21,15 +24,17 @@ from ...api.errors import RingholdError
 from ...api.limits import Limits
 from ...api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, ReadReply, Reply, Request
 from ...core.wire.transactions import TRANSACTION_OPERATIONS_MAX
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.topology import SYSTEM_GROUP, Topology
 from ..base.runtime.clock import Clock
 from ..base.runtime.event_loop import next_slice
 from ..base.runtime.slices import COMMANDS_S_MAX, IterationSlice
+from ..base.runtime.supervisor import Supervisor
 from ..cluster.peers.exchange import RequestLost, Respond
 from ..cluster.peers.packed_calls import PackedAnswer, PackedRow
 from ..cluster.replication.groups import Groups, ReadMustWait
 from ..cluster.replication.pending import Applied, NotLeader, ReadAnswer
 from ..cluster.replication.proposals import Proposals
+from ..cluster.replication.replication import Replication
 from ..state.reading.assumed_indexes import CatalogDiffers
 from ..state.statemachine.contract import UnknownCommand
 from ..state.statemachine.cost import CHECKING_WORK_MAX, checking_work
@@ -57,6 +62,8 @@ from .router.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from .router.peer_service import in_task
 from .router.request_timing import MICROS_PER_S, micros, slowest_stages
 from .router.router import call_when_done, prefetch_records, read_waiting
+from .transactions.observers import Observers
+from .usage.pages import UsagePages
 from .watch.local_history import LocalHistory
 
 NOT_APPLIED = Applied(b"", 0, 0)
@@ -70,6 +77,46 @@ SORT_POLL_S = 0.3
 
 PACKED_OUTCOME_BYTES_MAX = 1024
 """A larger outcome gets a reply of its own, which counts toward the limits on unsent replies."""
+
+
+class LeaderSide:
+    """Builds what serves the groups that this node leads. None of it sends a request to another node.
+
+    Other gateways reach it through `service` and the node's peer handlers. This node's gateway calls it directly.
+    """
+
+    def __init__(
+        self,
+        *,
+        replication: Replication,
+        topology: Callable[[], Topology],
+        limits: Limits,
+        supervisor: Supervisor,
+        clock: Clock,
+        rng: random.Random,
+        timeout_factor: float = 1.0,
+    ) -> None:
+        groups, proposals, replica_set = replication.groups, replication.proposals, replication.replica_set
+        engine = replica_set.engine
+        self.queries = queries = LocalQueries(
+            groups=groups, replica_set=replica_set, supervisor=supervisor, timeout_factor=timeout_factor
+        )
+        self.history = LocalHistory(
+            groups=groups,
+            proposals=proposals,
+            replica_set=replica_set,
+            local_queries=queries,
+            engine=engine,
+            clock=clock,
+            topology=topology,
+        )
+        self.observers = Observers(
+            groups=groups, queries=queries, engine=engine, topology=topology, rng=rng, timeout_factor=timeout_factor
+        )
+        self.usage_pages = UsagePages(groups=groups, replica_set=replica_set, local_queries=queries)
+        self.service = LeaderService(
+            groups=groups, proposals=proposals, queries=queries, history=self.history, limits=limits, clock=clock
+        )
 
 
 class Checked(NamedTuple):

@@ -194,7 +194,7 @@ async def test_a_leader_stops_checking_when_the_sender_no_longer_waits(monkeypat
     request = Request(timeout_ms=1_500, propose={"groups": [1] * 8, "commands": [command] * 8})
     replies = []
     async with cluster(1) as made:
-        await made.node(0).gateway.leader.propose(request, replies.append)
+        await made.node(0).leader_side.service.propose(request, replies.append)
     assert [reply.WhichOneof("body") for reply in replies] == ["failure"]
     assert checked.sums == [2, 2]
 
@@ -274,7 +274,7 @@ async def test_a_reply_has_fewer_changes_if_they_have_many_entries():
     group = group_of_partition(partition_of(b"{a}", PARTITIONS))
     async with cluster(1) as made:
         await declare(node := made.node(0))
-        history = node.gateway.leader._history
+        history = node.leader_side.service._history
         await history.read(HistoryRequest(groups=[group]))
         assert await batch(node, sets(keys_of(64), TAGS)) == []
         (read,) = (await history.read(HistoryRequest(groups=[group], after=[0]))).groups

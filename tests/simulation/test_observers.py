@@ -20,10 +20,10 @@ async def answer_after(node, *changes):
     """The query's range has the records with n > 0."""
     token = (await node.gateway.query(query(b"t/"), soon(node))).read_token
     request = ObserveRequest(groups=range(1, PARTITIONS + 1), read_tokens=[token], keys=[b"compared"])
-    reply = await node.gateway.observers.observe(request)
+    reply = await node.leader_side.observers.observe(request)
     for change in changes:
         await change
-    answer = await node.gateway.observers.confirm(ConfirmRequest(observer=reply.observer))
+    answer = await node.leader_side.observers.confirm(ConfirmRequest(observer=reply.observer))
     return Confirmation.Name(answer).removeprefix("CONFIRMATION_")
 
 
@@ -52,7 +52,7 @@ async def test_an_observer_notices_every_change_in_its_ranges_and_no_other(monke
             assert await answer_after(node, write(node, b"u/x", 1)) == "LOST"
         drop = node.indexes.drop(indexes_pb2.DropIndexRequest(name="n"), soon(node), None)
         assert await answer_after(node, drop, settled(node)) == "LOST"
-        assert node.gateway.observers._changes._record not in node.groups.before_write
+        assert node.leader_side.observers._changes._record not in node.groups.before_write
 
 
 @pytest.mark.long

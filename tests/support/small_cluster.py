@@ -27,6 +27,7 @@ from ringhold.node.cluster.replication.events import GroupsEvent, LeaderChanged,
 from ringhold.node.cluster.replication.groups import Groups
 from ringhold.node.cluster.replication.replication import NodeProcess, Replication
 from ringhold.node.requests.gateway.gateway import Gateway, GatewayHost
+from ringhold.node.requests.leader_service import LeaderSide
 from ringhold.node.requests.query.leader.local_query import LocalQueries
 from ringhold.node.requests.router.leader_cache import LeaderCache
 from ringhold.node.requests.router.peer_service import PeerService, at_once, in_task
@@ -119,6 +120,7 @@ class SmallNode:
     router: Router
     local_queries: LocalQueries
     gateway: Gateway
+    leader_side: LeaderSide
     service: PeerService
 
     @property
@@ -178,8 +180,17 @@ class SmallCluster:
         gate, rng = Gate(), Random(node_id + self.topology.cluster_id if self._engines else node_id)
         engine = self._engines.get(node_id) or founded_engine(self.topology, node_id, gate)
         replication = Process(node_id).run(self._replication, node_id, engine, rng, lambda: gateway)
+        leader_side = LeaderSide(
+            replication=replication,
+            topology=lambda: self.topology,
+            limits=limits,
+            supervisor=self.supervisor,
+            clock=self.clocks[node_id],
+            rng=rng,
+        )
         gateway = Gateway(
             GatewayHost(
+                leader_side=leader_side,
                 groups=replication.groups,
                 proposals=replication.proposals,
                 replica_set=replication.replica_set,
@@ -196,13 +207,13 @@ class SmallCluster:
         )
         gateway.leader_cache.update_topology(self.topology)
         handlers = {
-            "read": gateway.leader.read,
-            "propose": gateway.leader.propose,
-            "query": in_task(gateway.leader.query),
-            "history": in_task(gateway.leader.history),
+            "read": leader_side.service.read,
+            "propose": leader_side.service.propose,
+            "query": in_task(leader_side.service.query),
+            "history": in_task(leader_side.service.history),
             "attempts": at_once(gateway.coordinator.serve_attempts),
-            "observe": in_task(gateway.observers.serve_observe),
-            "confirm": in_task(gateway.observers.serve_confirm),
+            "observe": in_task(leader_side.observers.serve_observe),
+            "confirm": in_task(leader_side.observers.serve_confirm),
             "relay": in_task(gateway.router.relay),
             "describe": at_once(lambda _: Reply(describe=self.nodes[node_id].describe())),
         }
@@ -213,7 +224,15 @@ class SmallCluster:
         for loop in (replication.write_loop.run(), replication.run_ticks(), replication.liveness.run()):
             self.supervisor.spawn(f"groups of {node_id}", loop)
         return SmallNode(
-            engine, gate, replication, gateway.leader_cache, gateway.router, gateway.local_queries, gateway, service
+            engine,
+            gate,
+            replication,
+            gateway.leader_cache,
+            gateway.router,
+            leader_side.queries,
+            gateway,
+            leader_side,
+            service,
         )
 
     def _replication(

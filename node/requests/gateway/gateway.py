@@ -2,8 +2,8 @@
 
 The dispatcher (server/dispatcher.py) has admitted a request and checked its permissions before it calls a method here.
 `get` and `mutate` show the usual path. They hash the key to its partition, and ask the *router* to reach the leader of
-that partition's Raft group, on this node or another, with retries. A write becomes a *command* and passes the
-*submitter*, which hands it to the router, or to the transaction coordinator if it needs a new unique value.
+that partition's Raft group, on this node or another, with retries. A write becomes a *command* (mutations.py), which
+the *submitter* hands to the router. Only if it turns out to need a new unique value does it go on to transactions/.
 
 A write takes effect once under its request ID and its *anchor*, the log time from which its outcome is kept. If the
 caller gives neither, the gateway draws an ID and the router adds an anchor, so only the router's own retries are safe.
@@ -48,7 +48,7 @@ from ...state.statemachine.encoding import EXPIRING_ROW, ROW, Outcome, Verdict, 
 from ...state.statemachine.levels import check_enabled
 from ...state.statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ...state.storage.engine import Engine
-from ..leader_service import LeaderService
+from ..leader_service import LeaderSide
 from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
@@ -61,7 +61,6 @@ from ..query.execution.scan_pages import scan_page
 from ..query.execution.scatter_gather import ScatterGather
 from ..query.execution.sort_fields import SortFieldCheck
 from ..query.large_queries import LargeLaneEntry, QueryWeight
-from ..query.leader.local_query import LocalQueries
 from ..query.planning.planner import Planner
 from ..query.planning.request_filters import filter_of
 from ..router.anchors import first_anchor_ms, lacks_anchor, sending_time_ms
@@ -75,15 +74,12 @@ from ..transactions.claim_prediction import ClaimPredictor
 from ..transactions.claiming_writes import ClaimingWrites
 from ..transactions.coordinator import Coordinator
 from ..transactions.local_claims import LocalClaims
-from ..transactions.observers import Observers
 from ..transactions.plans import plan_across_shards, plan_transaction
 from ..transactions.resolver import Resolver
 from ..transactions.turns import TransactionTurns
 from ..transactions.validation import Validation
-from ..usage.pages import UsagePages
 from ..usage.service import UsageCounts
 from ..watch.change_feed import ChangeFeed
-from ..watch.local_history import LocalHistory
 from ..watch.streams import Watches
 from .batches import BatchInProgress, check_batch
 from .bulk.delete_filtered import FilteredDeletes, scan_of
@@ -115,8 +111,12 @@ REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewayHost:
-    """What a gateway needs from its node. `topology` returns the newest topology."""
+    """What a gateway needs from its node. `topology` returns the newest topology.
 
+    `leader_side` answers the gateway's queries and watches for the groups that this node leads, without a message.
+    """
+
+    leader_side: LeaderSide
     groups: Groups
     proposals: Proposals
     replica_set: ReplicaSet
@@ -136,15 +136,15 @@ class GatewayHost:
 class Gateway:
     """Serves client calls for any key, wherever its leader is. It builds the router and the services on top of it.
 
-    The node keeps `leader_cache` up to date, and passes the requests of other gateways to `leader`.
+    The node keeps `leader_cache` up to date. The requests of other gateways do not come here (leader_service.py).
     """
 
     def __init__(self, host: GatewayHost) -> None:
         self._topology, self.limits, self._rng = host.topology, host.limits, host.rng
-        history = self._build_leader_side(host)
         self._build_write_path(host)
         self._build_queries(host)
         self._build_bulk_operations(host)
+        history = host.leader_side.history
         feed = ChangeFeed(router=self.router, local_history=history, supervisor=host.supervisor, rng=host.rng)
         self.watches = Watches(
             feed=feed, planner=self._planner, topology=host.topology, limits=host.limits, rng=host.rng
@@ -289,7 +289,7 @@ class Gateway:
             conditions = unlocked_conditions(request)
             validation = Validation(
                 router=self.router,
-                observers=self.observers,
+                observers=self._observers,
                 reads=reads,
                 conditions=conditions or (),
                 partitions=self._topology().partitions,
@@ -551,33 +551,6 @@ class Gateway:
 
     # Wiring
 
-    def _build_leader_side(self, host: GatewayHost) -> LocalHistory:
-        """Build what serves the groups that this node leads, to its own gateway and to those of other nodes."""
-        self.local_queries = LocalQueries(
-            groups=host.groups,
-            replica_set=host.replica_set,
-            supervisor=host.supervisor,
-            timeout_factor=host.timeout_factor,
-        )
-        history = LocalHistory(
-            groups=host.groups,
-            proposals=host.proposals,
-            replica_set=host.replica_set,
-            local_queries=self.local_queries,
-            engine=host.engine,
-            clock=host.clock,
-            topology=host.topology,
-        )
-        self.leader = LeaderService(
-            groups=host.groups,
-            proposals=host.proposals,
-            queries=self.local_queries,
-            history=history,
-            limits=host.limits,
-            clock=host.clock,
-        )
-        return history
-
     def _build_write_path(self, host: GatewayHost) -> None:
         """Build the router, and the services for transactions on top of it."""
         rng, supervisor, factor = host.rng, host.supervisor, host.timeout_factor
@@ -591,14 +564,7 @@ class Gateway:
             rng=rng,
         )
         self.leader_cache = router.leader_cache
-        self.observers = Observers(
-            groups=host.groups,
-            queries=self.local_queries,
-            engine=host.engine,
-            topology=host.topology,
-            rng=rng,
-            timeout_factor=factor,
-        )
+        self._observers = host.leader_side.observers
         self.coordinator = Coordinator(
             router=router,
             predictor=ClaimPredictor(groups=host.groups, replica_set=host.replica_set),
@@ -621,7 +587,7 @@ class Gateway:
         self.turns = TransactionTurns(limits=host.limits, clock=host.clock)
 
     def _build_queries(self, host: GatewayHost) -> None:
-        router, local_queries, limits = self.router, self.local_queries, host.limits
+        router, local_queries, limits = self.router, host.leader_side.queries, host.limits
         self._scatter_gather = ScatterGather(router=router, local_queries=local_queries, limits=limits)
         self._planner = Planner(self._scatter_gather)
         self._known_large_queries: set[int] = set()
@@ -632,7 +598,7 @@ class Gateway:
             engine=host.engine,
             topology=host.topology,
         )
-        usage_pages = UsagePages(groups=host.groups, replica_set=host.replica_set, local_queries=local_queries)
+        usage_pages = host.leader_side.usage_pages
         self.usage = UsageCounts(
             router=router, pages=usage_pages, topology=host.topology, limits=limits, supervisor=host.supervisor
         )

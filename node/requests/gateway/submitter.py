@@ -1,7 +1,8 @@
-"""Passes writes of one partition, even a plain Set, to the router, and on to `ClaimingWrites` if they need claims.
+"""Submits the commands of one partition. A plain write goes to the router, and its outcome comes straight back.
 
-Only a partition knows that a command would give a record a new entry in a unique index. The router reports that, and
-`ClaimingWrites` uses the router for its steps, so this layer stands above both. See docs/internals/transactions.md.
+The exception is a command that would give a record a new entry in a unique index, which only its partition can tell.
+The router then raises ClaimsNeeded, and the command continues as a transaction that *claims* the value
+(transactions/claiming_writes.py). See docs/internals/transactions.md.
 """
 
 import asyncio

@@ -4,8 +4,8 @@ Each such value has a *claim*: a row, usually in another partition, that says wh
 must lock and change its claims atomically with its record. So it takes the two-phase commit of coordinator.py, with the
 record's partition as the home and the claims as the parts.
 
-A write comes here from submitter.py, after its partition has answered it with the verdict NEEDS_CLAIMS. The commands of
-a batch may take their claims together (shared_claims.py). See docs/internals/transactions.md.
+A write comes here from gateway/submitter.py, only if its partition has answered it with the verdict NEEDS_CLAIMS. The
+commands of a batch may take their claims together (shared_claims.py). See docs/internals/transactions.md.
 """
 
 import asyncio

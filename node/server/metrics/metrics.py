@@ -185,7 +185,7 @@ class NodeCollector:
         refused = {(name, cause): count for name, lane in lanes for cause, count in lane.refused.items()}
         commands = self._node.replication.admission
         refused["commands", "leader"] = commands.refused
-        refused["queries", "leader"] = self._node.gateway.local_queries.refused
+        refused["queries", "leader"] = self._node.leader_side.queries.refused
         overloaded = "Requests refused because of load."
         yield counter("ringhold_admission_refused", overloaded, refused, labels=["lane", "cause"])
         yield gauge("ringhold_admission_bytes", "Size of the requests that run or wait.", self._admission.bytes.used)

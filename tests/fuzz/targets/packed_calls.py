@@ -36,7 +36,7 @@ async def check(data: bytes) -> None:
     choices = Choices(data)
     async with small_cluster("a", is_checked=False) as cluster, running_peers() as peers:
         node = cluster.nodes["a"]
-        peers.exchange.start(node.service, node.gateway.leader)
+        peers.exchange.start(node.service, node.leader_side.service)
         session = peers.connect()
         peers.exchange.frame_received(session, Frame(accepts_packed=True))
         own_reads = [peers.read(b"k") for _ in range(PENDING_READS)]

@@ -37,7 +37,7 @@ async def check(data: bytes) -> None:
                         if choices.byte() % 2:  # get past the first checks
                             request.scope = request.root + request.scope
                             request.groups[:] = [choices.byte() % 8 for _ in request.starts]
-                        await node.gateway.usage.pages.read(request)
+                        await node.leader_side.usage_pages.read(request)
                     case 3:
                         change = choices.message(peer_pb2.ChangeQuotaRequest)
                         await node.quotas.serve_forwarded(peer_pb2.Request(change_quota=change))

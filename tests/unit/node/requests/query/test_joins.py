@@ -138,7 +138,7 @@ async def test_members_dont_ask_alone_after_a_refusal():
             asked.append(arguments)
             raise error_for("OVERLOADED", "busy")
 
-        gateway.local_queries.query = refuse
+        cluster.nodes["a"].local_queries.query = refuse
         outcomes = await asyncio.gather(*map(ask, VALUES), return_exceptions=True)
         assert (set(map(type, outcomes)), len(asked)) == ({Overloaded}, 2)
 

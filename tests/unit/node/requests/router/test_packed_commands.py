@@ -33,7 +33,7 @@ def write(node, key):
 def propose(node, command, timeout_s=5.0):
     """Return a future of the answer."""
     answer = asyncio.get_running_loop().create_future()
-    assert node.gateway.leader.propose_now(GROUP, command.encode(), timeout_s, answer.set_result)
+    assert node.leader_side.service.propose_now(GROUP, command.encode(), timeout_s, answer.set_result)
     return answer
 
 
@@ -84,7 +84,7 @@ async def test_a_command_that_times_out_is_in_doubt_and_takes_effect_once():
         assert applied_in(await repeated, 0, GROUP).outcome[0] == Verdict.APPLIED
         assert stages_in(repeated.result()).sync_s == pytest.approx(0.2, abs=0.05)
         assert decode_row(node.groups.read(GROUP, [key]).rows[0]).version == 1
-        assert not node.gateway.leader._commit_timer.waits
+        assert not node.leader_side.service._commit_timer.waits
 
 
 @virtual_time
@@ -106,5 +106,5 @@ async def test_a_large_outcome_gets_a_reply_of_its_own():
 async def test_an_invalid_command_is_left_to_the_ordinary_handler():
     async with small_cluster("a") as cluster:
         node, answers = cluster.nodes["a"], []
-        assert not node.gateway.leader.propose_now(GROUP, b"\xff\xff", 5.0, answers.append)
+        assert not node.leader_side.service.propose_now(GROUP, b"\xff\xff", 5.0, answers.append)
         assert (answers, node.replication.admission.pending_commands) == ([], 0)
