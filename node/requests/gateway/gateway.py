@@ -19,7 +19,6 @@ Invalid input is rejected before anything else happens (P9). Errors are those of
 import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from itertools import chain
 
 import msgspec
@@ -52,7 +51,7 @@ from ..leader_service import LeaderSide
 from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
-from ..query.execution.index_pages import index_page, index_sizes
+from ..query.execution.index_pages import IndexPages, index_sizes
 from ..query.execution.partial_results import offers_partial_results
 from ..query.execution.pipeline import Pipeline
 from ..query.execution.query_pages import QueryService
@@ -402,31 +401,9 @@ class Gateway:
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest.
 
-        Control passes through two callbacks. The coalescer calls `_index_page`, perhaps once for several lookups. There
-        the planner calls `index_page` with a plan, and again with a new one if its catalog of indexes was outdated.
+        `IndexPages.page` does the work. The coalescer calls it, perhaps once for several concurrent lookups.
         """
-        weight = self._weight_for(large_lane)
-        response: kv_pb2.GetByIndexResponse = await self.coalescer.page(
-            self._index_page, request, deadline, user, weight
-        )
-        return response
-
-    async def _index_page(
-        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
-    ) -> kv_pb2.GetByIndexResponse:
-        """Plan the query, and read a page by that plan.
-
-        `offers_shares` tells the Python client that it may ask the leaders for partial results, and merge them itself.
-        """
-        topology = self._topology()
-        is_offered = offers_partial_results(request, user)
-        allows_stale = request.consistency == kv_pb2.CONSISTENCY_STALE  # the planner may clear the field
-        answer = partial(index_page, self._pipeline, request, topology, deadline, user, weight=weight)
-        response = await self._planner.run(request, topology, deadline, answer, user)
-        response.offers_shares = is_offered
-        if allows_stale:
-            mark_as_stale(response)
-        return response
+        return await self.coalescer.page(self._index_pages.page, request, deadline, user, self._weight_for(large_lane))
 
     async def query(
         self,
@@ -438,11 +415,7 @@ class Gateway:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
         if request.with_read_token or request.own_writes:
             return await self._guarded_queries.answer(request, self._topology(), deadline, user)
-        weight = self._weight_for(large_lane)
-        response: queries_pb2.QueryResponse = await self.coalescer.page(
-            self._query_page, request, deadline, user, weight
-        )
-        return response
+        return await self.coalescer.page(self._query_page, request, deadline, user, self._weight_for(large_lane))
 
     async def _query_page(
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
@@ -605,6 +578,7 @@ class Gateway:
         self._pipeline = Pipeline(scatter_gather=self._scatter_gather, local_claims=self.local_claims)
         self.routes = self._pipeline.routes
         self.coalescer = LookupCoalescer(limits=limits, clock=host.clock)
+        self._index_pages = IndexPages(pipeline=self._pipeline, planner=self._planner, topology=host.topology)
         sort_fields = SortFieldCheck(self._pipeline)
         self._query_pages = QueryService(pipeline=self._pipeline, planner=self._planner, sort_fields=sort_fields)
         self._guarded_queries = GuardedQueries(

@@ -1,26 +1,37 @@
-"""Coalesces concurrent equality lookups at a gateway into one query, so that callers with any client benefit.
+"""Answers concurrent lookups at a gateway with one query, such as `city = "Oslo"` and `city = "Rome"` with an `$in`.
 
-A *lookup* asks for the first page of the records with one value, such as `city = "Oslo"`. It costs a request to every
-leader, and so does a query for many values. Lookups that differ only in their value have the same *shape*.
+Every index query costs a request to every leader, whether it asks for one value or for thirty. Ringhold's own clients
+coalesce their lookups themselves, and this module does the same for the callers of all other clients.
 
-While a request of a shape is in flight, further lookups collect in a *lookup group* (no Raft group). The caller that
-opened the group is its *sender*: it closes the group, runs one query for all values, and divides the response into a
-*part* for each lookup. The other callers wait for their parts. The query begins after each of them has arrived, so it
-is as fresh as a query of their own would be (P4).
+A *lookup* asks for the first page of the records with one value. Lookups have the same *shape* if they differ only in
+that value. A request takes one of four ways through `LookupCoalescer.page`:
 
-Coalescing is only an optimization: a caller that gets no part runs its own request *alone*. Lookups have already passed
-admission, permissions and rate limits. For the timing, see wire/coalescing.py and docs/internals/query-execution.md.
+* It is no lookup, and just runs.
+* It runs *alone*, because its shape is new, or its responses have lately been too large to gain from coalescing.
+* It opens a *group* (of lookups, not of Raft), and is its *sender*. While an earlier request of the shape is in flight,
+  it waits for others. Then it closes the group, runs one query for all values, and divides the response among them.
+* It finds an open group, adds itself, and waits for its *part* of the response.
+
+The query begins after all of its lookups have arrived, so it is as fresh as a query of their own would be (P4). Each of
+them has already passed admission, permissions and rate limits. A lookup that gets no part runs alone after all.
+
+This module only waits and sends. core/wire/coalescing.py decides how long, and coalesced_pages.py beside it combines
+and divides the messages. See docs/internals/query-execution.md.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
-from typing import Any, TypeAlias
+from typing import TypeAlias, TypeVar
+
+from google.protobuf.message import Message
 
 from ringhold.api.errors import TRANSIENT_ERRORS, RingholdError
 from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest, GetByIndexResponse
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ringhold.core.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
 from ringhold.core.wire.coalescing import CoalescingState, LookupGroup, observe
-from ringhold.core.wire.merge import matches_in
+from ringhold.core.wire.merge import Match, matches_in
 from ringhold.core.wire.stored_rows import STORED_FORMAT
 from ringhold.node.base.runtime.clock import Clock
 from ringhold.node.base.runtime.event_loop import next_iteration
@@ -28,10 +39,15 @@ from ringhold.ring.access import Permissions, Right
 
 from ..large_queries import QueryWeight
 
-RunQuery: TypeAlias = Callable[[Any, float, Permissions | None, QueryWeight | None], Awaitable[Any]]
+LookupRequest: TypeAlias = GetByIndexRequest | QueryRequest
+LookupResponse: TypeAlias = GetByIndexResponse | QueryResponse
+Request = TypeVar("Request", bound=LookupRequest)
+Response = TypeVar("Response", bound=LookupResponse)
+
+RunQuery: TypeAlias = Callable[[Request, float, Permissions | None, QueryWeight | None], Awaitable[Response]]
 """Runs a GetByIndex or a Query, given its request, deadline, user and weight, and returns the response."""
 
-Ask: TypeAlias = Callable[[Any], Awaitable[Any]]
+Ask: TypeAlias = Callable[[Request], Awaitable[Response]]
 """A `RunQuery` with the deadline and the user of one caller."""
 
 
@@ -46,16 +62,16 @@ class LookupCoalescer:
 
     async def page(
         self,
-        run_query: RunQuery,
-        request: Any,
+        run_query: RunQuery[Request, Response],
+        request: Request,
         deadline: float,
         user: Permissions | None = None,
         weight: QueryWeight | None = None,
-    ) -> Any:
+    ) -> Response:
         """Answer a GetByIndex or a Query through `run_query`, alone or coalesced with others. Raises as `run_query`."""
 
-        def ask(asked: Any) -> Awaitable[Any]:
-            # Many small lookups together must not wait as a large query.
+        def ask(asked: Request) -> Awaitable[Response]:
+            # The query of a group has no weight: many small lookups together must not wait as a large query.
             return run_query(asked, deadline, user, weight if asked is request else None)
 
         # The user and the readable prefixes are part of the shape, so all lookups of a group may see the same records.
@@ -81,7 +97,7 @@ class LookupCoalescer:
             response.ClearField("join_offer")
         return response
 
-    async def _ask_alone(self, lookup: CoalescedLookup, ask: Ask) -> Any:
+    async def _ask_alone(self, lookup: CoalescedLookup, ask: Ask[Request, Response]) -> Response:
         """Run a lookup's own request, and learn from its response whether to coalesce its shape.
 
         The first small response with a `join_offer` (coalescing_offers.py) creates the shape's state. A large response
@@ -92,7 +108,9 @@ class LookupCoalescer:
             observe(self._state_by_shape, lookup, response, _items_in(lookup, response))
         return response
 
-    async def _send_for_group(self, state: CoalescingState, lookup: CoalescedLookup, ask: Ask, timeout_s: float) -> Any:
+    async def _send_for_group(
+        self, state: CoalescingState, lookup: CoalescedLookup, ask: Ask[Request, Response], timeout_s: float
+    ) -> Response:
         """Open a group, let other lookups join it, and run one query for all. Returns the sender's own response."""
         expects_others = state.is_busy  # read first, because the new group makes the shape busy
         group = state.new_group(lookup, timeout_s)
@@ -112,7 +130,9 @@ class LookupCoalescer:
             group.end()  # wakes the other callers, also if the sender fails or is cancelled
         return await self._take_part(lookup, ask)
 
-    async def _ask_for_all(self, group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Ask) -> None:
+    async def _ask_for_all(
+        self, group: LookupGroup, lookups: Sequence[CoalescedLookup], ask: Ask[Request, Response]
+    ) -> None:
         """Run the query of a group, and store each lookup's part as its `answer`.
 
         No lookup gets a part if the response can't be divided, as when it is incomplete, or if the query fails:
@@ -130,7 +150,7 @@ class LookupCoalescer:
         else:
             group.accept(response, _items_in(lookups[0], response))
 
-    async def _take_part(self, lookup: CoalescedLookup, ask: Ask) -> Any:
+    async def _take_part(self, lookup: CoalescedLookup, ask: Ask[Request, Response]) -> Response:
         """Return a lookup's part of the response to its group. If it has none, or none yet, ask alone."""
         if lookup.refusal is not None:
             raise lookup.refusal
@@ -141,8 +161,9 @@ class LookupCoalescer:
                 if lookup.answer is None:  # else a slow sender has delivered the part meanwhile
                     raise
         self.coalesced += 1
-        empty_response, items = lookup.answer
-        return _with_items(lookup, empty_response, items)
+        response: Response = lookup.answer[0]
+        _add_own_items(lookup, response)
+        return response
 
 
 async def _sleep_until_woken(lookup: CoalescedLookup, seconds_max: float) -> None:
@@ -156,25 +177,25 @@ async def _sleep_until_woken(lookup: CoalescedLookup, seconds_max: float) -> Non
         timer.cancel()
 
 
-def _items_in(lookup: CoalescedLookup, response: Any) -> Sequence[Any]:
+def _items_in(lookup: CoalescedLookup, response: LookupResponse) -> Sequence[Match] | Sequence[Message]:
     """The matches in a response, in the form that its request asked for.
 
     Ringhold's clients ask for `stored_format`: each match is a pair (an index value with a key) and a row, as nodes
-    store them. Other clients get messages: `records` for a Query, whose lookup has a `field`, and else `matches`.
+    store them. Other clients get messages: `records` for a Query, and `matches` for a GetByIndex.
     """
     if lookup.request.stored_format:
         return matches_in(response.stored)
-    messages: Sequence[Any] = response.records if lookup.field else response.matches
-    return messages
+    return response.records if isinstance(response, QueryResponse) else response.matches
 
 
-def _with_items(lookup: CoalescedLookup, response: Any, items: Sequence[Any]) -> Any:
-    """Put items into a response that has none, where `_items_in` would find them."""
+def _add_own_items(lookup: CoalescedLookup, response: LookupResponse) -> None:
+    """Put the items of a lookup's part into a response that has none, where `_items_in` would find them."""
+    assert lookup.answer is not None
+    _, items = lookup.answer
     if not lookup.request.stored_format:
-        (response.records if lookup.field else response.matches).extend(items)
-        return response
+        (response.records if isinstance(response, QueryResponse) else response.matches).extend(items)
+        return
     stored = response.stored
     stored.format = STORED_FORMAT
     stored.pairs.extend([pair for pair, _ in items])
     stored.rows.extend([row for _, row in items if row])
-    return response

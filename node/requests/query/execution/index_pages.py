@@ -1,15 +1,15 @@
 """Serves GetByIndex, which names its index and selects values in it, and ListIndexes.
 
-The planner has already turned the request into a *plan*: the partitions to ask, and the ranges of the index to read in
-them. `index_page` then takes three steps. It *selects*, which adds the user's permissions to the plan. It *reads* one
-page through the pipeline (pipeline.py). And it *responds* with the matches and a page token.
+`IndexPages.page` has the planner turn the request into a *plan*: the partitions to ask, and the ranges of the index to
+read in them. `index_page` then takes three steps. It *selects*, which adds the user's permissions to the plan. It
+*reads* one page through the pipeline (pipeline.py). And it *responds* with the matches and a page token.
 
 An index is ordered by *pairs*, each an index value with a record's key. A page token has the pair after which the next
 page begins, and a checksum of the plan, so that it can't continue another query. A request may instead ask for the
 number of matches, in total or by value, which also comes in pages. See docs/internals/query-execution.md.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -31,15 +31,17 @@ from ringhold.ring.topology import Topology
 
 from ...router.records import fill_record
 from ..large_queries import QueryWeight
+from ..planning.planner import Planner
 from ..planning.plans import Plan, Reading, groups_of, reading_of
 from ..planning.selection_ranges import bounds_of_keys, fields_of
 from .coalescing_offers import may_be_coalesced
 from .counts import count_page
 from .entry_walk import next_entries
 from .key_walk import WalkPosition
+from .partial_results import offers_partial_results
 from .pipeline import Pipeline
 from .pipeline_types import QueryContext, QuerySelection, has_claims, page_limit, plan_checksum
-from .responses import describe, fill_messages, fill_stored
+from .responses import describe, fill_messages, fill_stored, mark_as_stale
 from .scatter_gather import ScatterGather
 
 
@@ -53,6 +55,32 @@ class Grouping(NamedTuple):
 
 
 TOTAL = Grouping(0, shows_last_field=False)
+
+
+class IndexPages:
+    """Answers the GetByIndex requests of one gateway. `topology` returns the newest topology."""
+
+    def __init__(self, *, pipeline: Pipeline, planner: Planner, topology: Callable[[], Topology]) -> None:
+        self._pipeline = pipeline
+        self._planner = planner
+        self._topology = topology
+
+    async def page(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
+    ) -> kv_pb2.GetByIndexResponse:
+        """Plan the query, and read a page by that plan. Raises as `Planner.run` and `index_page`.
+
+        The planner calls `index_page` with a plan, and again with a new one if its catalog of indexes was outdated.
+        """
+        topology = self._topology()
+        is_offered = offers_partial_results(request, user)
+        allows_stale = request.consistency == kv_pb2.CONSISTENCY_STALE  # the planner may clear the field
+        answer = partial(index_page, self._pipeline, request, topology, deadline, user, weight=weight)
+        response = await self._planner.run(request, topology, deadline, answer, user)
+        response.offers_shares = is_offered  # the Python client may then ask the leaders, and merge their answers
+        if allows_stale:
+            mark_as_stale(response)
+        return response
 
 
 async def index_page(

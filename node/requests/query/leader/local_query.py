@@ -239,16 +239,14 @@ class LocalQueries:
             # 4. Read. `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
             steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
             try:
-                result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
+                result = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
             finally:
                 read.end()
         except RowsDamaged as error:
             self._rebuild_replica(error, viewed)
             raise
 
-        found, counts = result, NO_COUNTS
-        if spec.result.aggregate is not None or spec.result.count_only:
-            found, counts = matches_and_counts(result, spec)
+        found, counts = (result, NO_COUNTS) if isinstance(result, NodeMatches) else matches_and_counts(result)
         if spec.source is not planned.source:  # `refined` has narrowed the ranges
             found = found._replace(is_narrowed=True)
         return self._answer(viewed.selected, found, counts, read.slices)
@@ -453,9 +451,9 @@ def count_all_indexes(view: EngineView, groups: Sequence[int], spec: QuerySpec, 
     return NodeCounts([with_public_names(view, each) for each in counts], examined)
 
 
-def matches_and_counts(result: Any, spec: QuerySpec) -> tuple[NodeMatches, Sequence[GroupCount]]:
-    """Convert the NodeAggregate of an aggregate, or the NodeCounts of a count, to the parts of a NodeAnswer."""
-    if spec.result.aggregate is not None:  # its encoded subtotals travel as the row of a single match
+def matches_and_counts(result: NodeAggregate | NodeCounts) -> tuple[NodeMatches, Sequence[GroupCount]]:
+    """Convert the result of an aggregate or of a count to the parts of a NodeAnswer."""
+    if isinstance(result, NodeAggregate):  # its encoded subtotals travel as the row of a single match
         return NodeMatches([(b"", result.part)], has_more=False, examined=result.examined), result.counts
     counts, examined = result
     return NO_MATCHES._replace(examined=examined), counts

@@ -115,7 +115,7 @@ async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_
     """The rest of its time is too short to ask again."""
     async with small_cluster() as cluster:
         gateway, ask, alone = await asker(cluster)
-        answer, latency_s = gateway._index_page, 0.7 * (cluster.deadline - cluster.clock.now())
+        answer, latency_s = gateway._index_pages.page, 0.7 * (cluster.deadline - cluster.clock.now())
 
         async def slowly(request, deadline, user, weight):
             await cluster.clock.sleep(min(latency_s, deadline - cluster.clock.now()))
@@ -123,7 +123,7 @@ async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_
                 raise error_for("INCOMPLETE", "no answer in time")
             return await answer(request, deadline, user, weight)
 
-        gateway._index_page = slowly
+        gateway._index_pages.page = slowly
         assert await asyncio.gather(*map(ask, VALUES), return_exceptions=True) == alone
 
 
