@@ -158,39 +158,36 @@ class Dispatcher:
     async def call(self, method: Method, request: bytes, caller: Caller, timeout_s: float | None) -> bytes: ...
     @overload
     async def call(self, method: Method, request: Message, caller: Caller, timeout_s: float | None) -> Any: ...
-    async def call(  # noqa: C901, PLR0912, PLR0915 - all steps in their order; a further coroutine would cost each request
+    async def call(  # noqa: C901, PLR0912, PLR0915 - a further function or coroutine would cost each request
         self, method: Method, request: bytes | Message, caller: Caller, timeout_s: float | None
-    ) -> Any:
+    ) -> bytes | Message:
         """Run an admitted caller's request, and return the response. A request in bytes gets a response in bytes.
 
         The interface must `hold` a response of more than SMALL_ANSWER_BYTES_MAX, before any other task runs.
         """
         counters, unread = self.counters, self.counters.unread_answers
-        size = len(request) if isinstance(request, bytes) else request.ByteSize()
         method_counters = counters.methods[method.name]
-        arrived_at = started_at = self._clock.now()
-        # What the request holds, which step 6 releases.
-        fair_share_name = ""
-        running_in = None
-        # What is known about it so far, which step 6 reports.
-        deadline, message, response, reason = 0.0, None, None, "CANCELLED"
-        request_id = b""
+        size = len(request) if isinstance(request, bytes) else request.ByteSize()
+        lane = None if method.lane is None else self.admission.lanes[method.lane]
+        arrived_at = self._clock.now()
+        started_at = change = message = response = None  # until the request gets that far
+        deadline, fair_share_name, request_id, reason = 0.0, "", b"", "CANCELLED"
         counters.in_flight += 1
         try:
-            # 1. Wait for a turn. The request is not parsed until it has one, so that a refusal is cheap (P13).
+            # 1. Take a turn. The request is not parsed until it has one, so that a refusal is cheap (P13).
             deadline = arrived_at + self._time_allowed_s(timeout_s)
-            is_busy = counters.in_flight > self._fair_share.counted_from  # half of the limit
-            if is_busy:
+            if counters.in_flight > self._fair_share.counted_from:  # the node is busy
                 fair_share_name = self._take_fair_share(method, caller)
-            if method.lane is not None:
-                lane = self.admission.lanes[method.lane]
-                if lane.try_start(size):
-                    running_in = lane
-                else:
-                    fair_share_name = fair_share_name or self._take_fair_share(method, caller)
-                    await lane.wait(size, fair_share_name, deadline - arrived_at, caller.refusals)
-                    running_in, started_at = lane, self._clock.now()
-                    check_still_awaited(caller, deadline - started_at)
+            if lane is None or lane.try_start(size):
+                started_at = arrived_at
+            else:
+                fair_share_name = fair_share_name or self._take_fair_share(method, caller)
+                await lane.wait(size, fair_share_name, deadline - arrived_at, caller.refusals)
+                started_at = self._clock.now()
+                check_still_awaited(caller, deadline - started_at)
+            if method.later_lane is not None:  # a query may turn out to be large, so `change` takes over its turn
+                target, without_turn = self.admission.lanes[method.later_lane], self.admission.without_turn
+                change = LaneChange(lane, started_at, target, without_turn, size, caller, deadline, self._clock)
 
             # 2. Check the caller again. Since `admit`, the node may have begun to stop, and the rules may have changed.
             try:
@@ -202,55 +199,12 @@ class Dispatcher:
             if unread.bytes:
                 unread.check(caller.name)
 
-            # 3. Parse and authorize the request. The observer samples some for `ringhold top` and for traces.
+            # 3. Parse, authorize and run the request.
             message = self._parse(method, request, size)
-            self._until_sample -= 1
-            if not self._until_sample:
-                self._until_sample = self._observer.begin(method, message, caller, deadline, arrived_at)
-            if (user := caller.permissions) is not None:
-                self._access.authorize(method, message, caller)
-            if method.check_stock_request is not None and caller.is_stock_client:
-                method.check_stock_request(message)
-            handler = self.handlers[method]
-            # REST passes messages instead of bytes, and has no such clients.
-            if method.for_0_11 is not None and isinstance(request, bytes) and caller.is_python_up_to_0_11:
-                handler = partial(method.for_0_11, handler)
-            if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header
-                request_id = self._request_ids.adopt(method, message, caller)
-                if request_id and not hasattr(message, "request_id"):
-                    handler = partial(handler, request_id=request_id)
+            request_id, running = self._begin(method, request, message, caller, deadline, arrived_at, change)
+            response = await running
 
-            # 4. Run the handler. Three kinds of request need something around it; a Get or a Set usually does not.
-            is_administrative = method.kind == "change"  # it changes nodes, users or indexes, and is audited
-            may_be_large_lookup = method.later_lane is not None
-            passes_user = user is not None and method.takes_user
-            needs_further_permissions = passes_user and needs_further_checks(method, user)
-            if not (is_administrative or may_be_large_lookup or needs_further_permissions):
-                response = await (handler(message, deadline, user) if passes_user else handler(message, deadline))
-            elif is_administrative:
-                response = await self._access.run_change(method, message, caller, deadline, handler)
-            elif not may_be_large_lookup:
-                response = await self._run_checked(method, message, caller, deadline, handler)
-            else:  # the handler moves the request to another lane if it turns out to be large
-                assert method.later_lane is not None
-                change = LaneChange(
-                    lane=running_in,
-                    started_at=started_at,
-                    target=self.admission.lanes[method.later_lane],
-                    without_turn=self.admission.without_turn,
-                    size=size,
-                    caller=caller,
-                    deadline=deadline,
-                    clock=self._clock,
-                )
-                try:
-                    response = await handler(message, deadline, user, change)
-                finally:
-                    running_in, started_at = change.end(), change.started_at
-            if method.operation_checks is not None and caller.is_grpc and previous_attempts(caller.headers):
-                correct_repeated_batch(message, response)  # grpc/services.py corrects the errors of whole calls
-
-            # 5. Encode the response. A large one needs room among the caller's unread responses.
+            # 4. Encode the response. A large one needs room among the caller's unread responses.
             sent = response.SerializeToString() if isinstance(request, bytes) else response
             if unread.bytes and size_of(sent) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
@@ -262,20 +216,67 @@ class Dispatcher:
                 raise self.count_error(method, as_repeatable(error)) from None
             raise self.count_error(method, error) from None
         finally:
-            # 6. Release what the request holds, also if it was cancelled, and report it if it was slow.
+            # 5. Release what the request holds, also if it was cancelled, and report it if it was slow.
             took_s = self._clock.now() - arrived_at
             method_counters.latency.observe(took_s)
             counters.in_flight -= 1
             if fair_share_name:
                 self._fair_share.remove(fair_share_name)
-            if running_in is not None:
-                running_in.finish(size, started_at)
+            if change is not None:
+                started_at = change.finish()
+            elif lane is not None and started_at is not None:
+                lane.finish(size, started_at)
             if took_s >= self._observed_from_s:
-                ended_in_queue = method.lane is not None and running_in is None
-                queue_s = took_s if ended_in_queue else started_at - arrived_at
+                queue_s = 0.0 if lane is None else took_s if started_at is None else started_at - arrived_at
                 ended = EndedRequest(method, message, caller, deadline, reason, arrived_at, queue_s, took_s, response)
                 self._observer.end(ended)
         return sent
+
+    def _begin(  # noqa: C901 - one condition for each rare case
+        self,
+        method: Method,
+        sent: bytes | Message,
+        request: Message,
+        caller: Caller,
+        deadline: float,
+        arrived_at: float,
+        change: LaneChange | None,
+    ) -> tuple[bytes, Awaitable[Message]]:
+        """Authorize a parsed request, and call its handler. Returns its request ID, if any, and the response to await.
+
+        The caller must await that at once, so that the permissions still hold when the handler runs.
+        """
+        self._until_sample -= 1
+        if not self._until_sample:  # for `ringhold top` and for traces
+            self._until_sample = self._observer.begin(method, request, caller, deadline, arrived_at)
+        if (user := caller.permissions) is not None:
+            self._access.authorize(method, request, caller)
+        if method.check_stock_request is not None and caller.is_stock_client:
+            method.check_stock_request(request)
+
+        handler: Handler = self.handlers[method]
+        request_id = b""
+        # REST sends messages instead of bytes, and has no such clients.
+        if method.for_0_11 is not None and isinstance(sent, bytes) and caller.is_python_up_to_0_11:
+            handler = partial(method.for_0_11, handler)
+        if method.takes_request_id and caller.is_grpc:  # the ID of a write may be in a header
+            request_id = self._request_ids.adopt(method, request, caller)
+            if request_id and not hasattr(request, "request_id"):
+                handler = partial(handler, request_id=request_id)
+
+        if change is not None:  # a query
+            running = handler(request, deadline, user, change)
+        elif method.kind == "change":  # it changes nodes, users or indexes, and is audited
+            running = self._access.run_change(method, request, caller, deadline, handler)
+        elif user is None or not method.takes_user:  # a Get, or any write if there are no users
+            running = handler(request, deadline)
+        elif needs_further_checks(method, user):
+            running = self._run_checked(method, request, caller, deadline, handler)
+        else:
+            running = handler(request, deadline, user)
+        if method.operation_checks is not None and caller.is_grpc and previous_attempts(caller.headers):
+            running = corrected_batch(request, running)  # grpc/services.py corrects the errors of whole calls
+        return request_id, running
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]
@@ -413,10 +414,11 @@ class Dispatcher:
         return error
 
     async def _run_checked(
-        self, method: Method, request: Any, caller: Caller, deadline: float, handler: Handler
-    ) -> Any:
+        self, method: Method, request: Message, caller: Caller, deadline: float, handler: Handler
+    ) -> Message:
         """Run a user's batch or write, after the checks that go beyond `authorize`."""
         if method.operation_checks is not None:
+            assert isinstance(request, kv_pb2.BatchRequest)
             return await self._access.run_batch(method, request, caller, deadline, handler, self._reserved_names)
         await self._access.check_names(method, request, caller, deadline, self._reserved_names)
         return await handler(request, deadline, caller.permissions)
@@ -447,7 +449,7 @@ class Dispatcher:
         share.admit(name := caller.name, in_flight - share.operator_headroom if method.is_for_operators else in_flight)
         return name
 
-    def _parse(self, method: Method, request: bytes | Message, size: int) -> Any:
+    def _parse(self, method: Method, request: bytes | Message, size: int) -> Message:
         """The request as a message, if it is within the limits for a whole one. Raises InvalidRequest."""
         limits, request_type = self._limits, method.request_type
         if size > limits.message_bytes_max:
@@ -466,7 +468,7 @@ class Dispatcher:
             method.check_lists(request, limits)
         return request
 
-    def _check_room(self, method: Method, request: object, caller: Caller) -> None:
+    def _check_room(self, method: Method, request: Message, caller: Caller) -> None:
         """Raises RingholdError if there is no room for a large response."""
         try:
             self.counters.unread_answers.check(caller.name)
@@ -477,11 +479,20 @@ class Dispatcher:
             raise
 
 
-def needs_further_checks(method: Method, user: Permissions | None) -> bool:
+def needs_further_checks(method: Method, user: Permissions) -> bool:
     """Whether `authorize` is not enough: for a batch, or for a write that could take another user's index name."""
     if method.operation_checks is not None:
         return True
-    return method.mutates and user is not None and bool(user.reserved_names)
+    return method.mutates and bool(user.reserved_names)
+
+
+async def corrected_batch(request: Message, running: Awaitable[Message]) -> Message:
+    """The response to a batch that gRPC has sent before (repeated_calls.py)."""
+    response = await running
+    assert isinstance(request, kv_pb2.BatchRequest)
+    assert isinstance(response, kv_pb2.BatchResponse)
+    correct_repeated_batch(request, response)
+    return response
 
 
 def size_of(message: bytes | Message) -> int:

@@ -5,7 +5,8 @@ A call that changes nothing ignores the header. See docs/reference/grpc.md.
 """
 
 import re
-from typing import Any
+
+from google.protobuf.message import Message
 
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import Limits
@@ -37,7 +38,7 @@ class RequestIds:
         self._warn = warn
         self._log_limit = LogRateLimit()
 
-    def adopt(self, method: Method, request: Any, caller: Caller) -> bytes:
+    def adopt(self, method: Method, request: Message, caller: Caller) -> bytes:
         """Return the ID of a request of a method that `takes_request_id`; empty if it has none.
 
         An ID from the header is also put into the request, if that has the field. Raises InvalidRequest.
@@ -55,7 +56,7 @@ class RequestIds:
 
         request_id = self._parse(texts)
         if own_id is not None:
-            request.request_id = request_id
+            setattr(request, "request_id", request_id)  # noqa: B010 - the requests have no common type
         return request_id
 
     def _parse(self, texts: list[str | bytes]) -> bytes:
@@ -86,7 +87,7 @@ def retry_headers(caller: Caller) -> tuple[list[str | bytes], bool]:
     return texts, is_repeated
 
 
-def lacks_request_id(method: Method, request: Any) -> bool:
+def lacks_request_id(method: Method, request: Message) -> bool:
     """Whether a request is a write that could have an ID, and has none in its message."""
     own_id: bytes = getattr(request, "request_id", b"")
     if own_id or not method.takes_request_id:

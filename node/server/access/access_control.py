@@ -33,7 +33,8 @@ AUDITED_ITEMS_MAX = 16
 """In a larger request, each string and each list is cut separately, so padding one field hides no other."""
 
 
-Handler: TypeAlias = Callable[..., Awaitable[Any]]
+Handler: TypeAlias = Callable[..., Awaitable[Message]]
+"""Serves a method. It gets the request, the deadline, and whatever else its row in methods.py says."""
 
 RULES_OUTDATED = (
     "this node can't confirm that its access rules are current: it is cut off from the leader of the system group, "
@@ -99,7 +100,7 @@ class AccessControl:
         else:
             self._trust.check_served(caller)
 
-    def authorize(self, method: AccessPolicy, request: Any, caller: Caller) -> None:
+    def authorize(self, method: AccessPolicy, request: Message | None, caller: Caller) -> None:
         """Check permissions and rate limits, with no await since `identify`. Raises AccessDenied and RateLimited."""
         if (permissions := caller.permissions) is not None:
             try:
@@ -123,7 +124,7 @@ class AccessControl:
 
     async def run_change(
         self, method: AccessPolicy, request: Message, caller: Caller, deadline: float, handler: Handler
-    ) -> Any:
+    ) -> Message:
         """Run a change that `authorize` has allowed. It is logged before it runs, so that a crash can't hide it."""
         author = Author()
         if caller.permissions is not None:
@@ -151,7 +152,7 @@ class AccessControl:
         deadline: float,
         handler: Handler,
         names: ReservedNames,
-    ) -> Any:
+    ) -> Message:
         """Run those operations of a user's batch that are allowed. Each other one gets the error PERMISSION_DENIED.
 
         Operations fail one by one because a client may send those of several callers in one batch.
@@ -169,7 +170,9 @@ class AccessControl:
         if len(refused) < len(operations):
             allowed = [stand_in(each) if at in refused else each for at, each in operations]
             allowed_batch = kv_pb2.BatchRequest(operations=allowed, request_id=request.request_id)
-            results += (await handler(allowed_batch, deadline, permissions)).results
+            response = await handler(allowed_batch, deadline, permissions)
+            assert isinstance(response, kv_pb2.BatchResponse)
+            results += response.results
         return kv_pb2.BatchResponse(
             results=[
                 kv_pb2.OperationResult(error=to_operation_error(refused[at])) if at in refused else results[at]

@@ -1,4 +1,8 @@
-"""Lets a running request continue in the lane of large lookups, when it turns out to be large (admission.py)."""
+"""Lets a running query change its lane when it turns out to be large, so that small ones need not wait behind it.
+
+A lane (admission.py) prices a request by its size, but a short query may read millions of records. Only the running
+query can tell, so the dispatcher gives it a `LaneChange`, and query/large_queries.py decides what to do with that.
+"""
 
 from msgspec import Struct
 
@@ -9,11 +13,19 @@ from ..access.caller import Caller
 from .admission import Lane
 
 
-class LaneChange(Struct, kw_only=True):
-    """The place of one request. `lane` is None while it waits, and after `end`."""
+class LaneChange(Struct):
+    """Holds the turn of one query, from its start until `finish`. `lane` says which state it is in:
+
+    * The lane of queries: it counts as small. All begin here, and most end here.
+    * `without_turn`, after `step_aside`: it is large, and the leaders have room for it. Only its bytes are counted.
+    * None, during `move`: it waits for a turn in the target, and holds none. It stays so if it is refused.
+    * `target`, after `move`: it runs as one of the few large lookups.
+    * None, after `finish`. A sort can outlive its request, and must not take a turn that nobody would release.
+    """
 
     lane: Lane | None
     started_at: float
+    """When it got its latest turn."""
     target: Lane
     without_turn: Lane
     size: int
@@ -23,6 +35,7 @@ class LaneChange(Struct, kw_only=True):
 
     @property
     def is_busy(self) -> bool:
+        """Whether any request runs or waits in the target."""
         return bool(self.target.running_cost or self.target.waiting)
 
     async def move(self) -> None:
@@ -48,10 +61,13 @@ class LaneChange(Struct, kw_only=True):
         self.without_turn.occupy(self.size)
         self.lane = self.without_turn
 
-    def end(self) -> Lane | None:
-        """Return the lane in which the request must `finish`, if any. A sort that outlives it can't move it anymore."""
+    def finish(self) -> float | None:
+        """Release the turn, and return when it began. None if the query has ended while it waited for one."""
         lane, self.lane = self.lane, None
-        return lane
+        if lane is None:
+            return None
+        lane.finish(self.size, self.started_at)
+        return self.started_at
 
 
 def check_caller_present(caller: Caller) -> None:

@@ -2,7 +2,9 @@
 
 from collections.abc import Sequence
 from math import inf
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from google.protobuf.message import Message
 
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as engine_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -45,14 +47,14 @@ class EndedRequest(NamedTuple):
     """
 
     method: Method
-    message: Any
+    message: Message | None
     caller: Caller
     deadline: float
     reason: str
     began_at: float
     queue_s: float
     duration_s: float
-    response: Any = None
+    response: Message | None = None
 
 
 class RequestObserver:
@@ -76,7 +78,7 @@ class RequestObserver:
         if slow_s:
             self._timings.start(NOTED_SHARE * slow_s)
 
-    def begin(self, method: Method, message: Any, caller: Caller, _deadline: float, _began_at: float) -> int:
+    def begin(self, method: Method, message: Message, caller: Caller, _deadline: float, _began_at: float) -> int:
         """Sample a request. Returns the number of requests until the next sample; 1 means the next request."""
         now = self._clock.now()
         since_s, self._sampled_at = now - self._sampled_at, now
@@ -89,7 +91,7 @@ class RequestObserver:
         self._gap = (self._mean_gap + 1) // 2 + int(self._phase * (self._mean_gap | 1))  # 0.5 to 1.5 times the mean
         return self._gap
 
-    def _count(self, method: Method, message: Any, caller: Caller, weight: int, now: float) -> None:
+    def _count(self, method: Method, message: Message, caller: Caller, weight: int, now: float) -> None:
         operations = operations_in(message)
         self._log.callers.add(shown_name(caller), len(operations) or 1, weight, now)
         if key := getattr(message, "key", None):
@@ -133,18 +135,18 @@ class RequestObserver:
             )
             if isinstance(ended.message, LOOKUPS):
                 slow.index = ended.message.index[:INDEX_CHARACTERS_MAX]
-                if ended.response is not None:
+                if isinstance(ended.response, engine_pb2.GetByIndexResponse | kv_pb2.GetByIndexResponse):
                     slow.matches = count_matches(ended.response)
             self._log.add_slow(slow, ended.began_at + ended.duration_s)
 
 
-def operations_in(message: Any) -> Sequence[kv_pb2.Operation]:
+def operations_in(message: Message | None) -> Sequence[kv_pb2.Operation]:
     if isinstance(message, kv_pb2.BatchRequest):
         return message.operations
     return message.then if isinstance(message, kv_pb2.TransactRequest) else ()
 
 
-def first_key(message: Any) -> bytes:
+def first_key(message: Message | None) -> bytes:
     """The truncated key of a request or of its first operation. Empty if it has none."""
     if (operations := operations_in(message)) and (kind := operations[0].WhichOneof("kind")):
         message = getattr(operations[0], kind)

@@ -5,8 +5,8 @@ Spans have no values, no messages of errors, and keys only with `trace_keys`. Se
 
 from collections.abc import Iterable
 from time import time_ns
-from typing import Any
 
+from google.protobuf.message import Message
 from opentelemetry.context import Context
 from opentelemetry.trace import Span, SpanKind, Tracer, set_span_in_context
 
@@ -42,7 +42,7 @@ class TracingObserver(RequestObserver):
         self.peer_server = TracedPeerService(tracer, node.peer_service)
         self._timings.start(0.0)
 
-    def begin(self, method: Method, message: Any, caller: Caller, deadline: float, began_at: float) -> int:
+    def begin(self, method: Method, message: Message, caller: Caller, deadline: float, began_at: float) -> int:
         self._until_sample -= 1
         if not self._until_sample:
             self._until_sample = super().begin(method, message, caller, deadline, began_at)

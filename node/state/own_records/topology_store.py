@@ -55,22 +55,18 @@ class TopologyStore:
         self._save_cluster = save_cluster
         self._pin_level = pin_level
         self._adoption = asyncio.Lock()
-        self._current = stored_topology(engine, TOPOLOGY_KEY)
+        self.current = stored_topology(engine, TOPOLOGY_KEY)
+        """The newest adopted topology; None if this node belongs to no cluster yet. Only `_make_current` changes it."""
         self._first_topology = stored_topology(engine, FIRST_TOPOLOGY_KEY)
         self._groups_created_here: frozenset[int] = frozenset()
         self._is_formed = engine.get(FORMED_KEY) is not None
         self._rebuilt_engine = load_rebuilt_engine(engine)
 
     @property
-    def current(self) -> Topology | None:
-        """The newest adopted topology; None if this node belongs to no cluster yet."""
-        return self._current
-
-    @property
     def topology(self) -> Topology:
         """The newest adopted topology, for callers that run only after this node has joined a cluster."""
-        assert self._current is not None, "this node belongs to no cluster yet"
-        return self._current
+        assert self.current is not None, "this node belongs to no cluster yet"
+        return self.current
 
     @property
     def first_topology(self) -> Topology | None:
@@ -85,11 +81,11 @@ class TopologyStore:
     @property
     def cluster_id(self) -> str:
         """Empty if this node belongs to no cluster."""
-        return self._current.cluster_id if self._current else ""
+        return self.current.cluster_id if self.current else ""
 
     def node_name(self, node_id: str) -> str:
         """The name of a node; its id if the topology does not contain it."""
-        node = self._current.node(node_id) if self._current else None
+        node = self.current.node(node_id) if self.current else None
         return node.name if node else node_id
 
     @property
@@ -120,10 +116,10 @@ class TopologyStore:
         creates none, because it had created them in its lost engine. Raises ForeignTopology.
         """
         async with self._adoption:  # one at a time, so that an older epoch never overwrites a newer one
-            if self._current is None:
+            if self.current is None:
                 await self._adopt_cluster(first, topology)
             else:
-                await self._adopt_newer(topology, self._current)
+                await self._adopt_newer(topology, self.current)
 
     async def _adopt_cluster(self, first: Topology, topology: Topology) -> None:
         assert first.cluster_id == topology.cluster_id, "epoch 1 of another cluster"
@@ -151,7 +147,7 @@ class TopologyStore:
 
     def repair(self, key: bytes) -> bool:
         """Rewrite a damaged topology record from memory. False for any other `key`, or during an adoption."""
-        topology = {TOPOLOGY_KEY: self._current, FIRST_TOPOLOGY_KEY: self._first_topology}.get(key)
+        topology = {TOPOLOGY_KEY: self.current, FIRST_TOPOLOGY_KEY: self._first_topology}.get(key)
         if topology is None or self._adoption.locked():
             return False
         batch = WriteBatch()
@@ -160,7 +156,7 @@ class TopologyStore:
         return True
 
     async def _store(self, topology: Topology, batch: WriteBatch) -> None:
-        level = self._current.effective_level if self._current else 0
+        level = self.current.effective_level if self.current else 0
         if self._pin_level is not None and topology.effective_level > level:
             await self._pin_level(topology.effective_level)
         batch.put(TOPOLOGY_KEY, add_checksum(topology.to_json()))
@@ -168,7 +164,7 @@ class TopologyStore:
         await self._engine.sync()
 
     def _make_current(self, topology: Topology) -> None:
-        self._current = topology
+        self.current = topology
         self._publish(TopologyReplaced(topology))
 
     async def mark_formed(self) -> None:
