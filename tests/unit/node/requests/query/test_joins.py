@@ -131,7 +131,7 @@ async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_
 async def test_members_dont_ask_alone_after_a_refusal():
     """That would multiply the load (P13)."""
     async with small_cluster() as cluster:
-        gateway, ask, _ = await asker(cluster)
+        _, ask, _ = await asker(cluster)
         asked = []
 
         async def refuse(*arguments):
