@@ -1,7 +1,17 @@
-"""Watches the nodes of slow attempts, so that the client waits only for those that work (docs/internals/network.md).
+"""Abandons an attempt whose node has stopped working, so that the call can try another node before its deadline.
 
-Direct connections send their own pings, and only ask `is_cut_off`. There is no lock, which a signal handler or a fork
-could find taken: each change of a dictionary is one step, and a race only costs an extra probe.
+A slow answer alone is no reason, because a retry would only add to the load of a busy node. So while gRPC attempts are
+in flight, the watchdog looks at them every TICK_S, and sends *probes* to the nodes of the slow ones. Each attempt names
+its `silence_s`, and is abandoned if its node is in one of two states:
+
+* *Silent*: the node has answered nothing for that long, not even a ping. It is dead, frozen or unreachable.
+* *Cut off*: the node answers, but lacks the leader of a partition that another node, the *witness*, reaches.
+
+Direct connections send their own pings, and only ask `is_cut_off`. _core/liveness.py has the rules for both states, and
+docs/internals/network.md the reasons.
+
+There is no lock, although threads share the blocking watchdog: a signal handler or a forked child could find it taken,
+and wait forever. Instead, each change of a dictionary is one step, loops use a copy, and a race only costs a probe.
 """
 
 from collections.abc import Awaitable, Callable
@@ -27,6 +37,8 @@ LEADER_RECHECK_S = 0.2
 
 
 class ProbeHost(Protocol):
+    """What the watchdog needs from the connections of its client."""
+
     def run_later(self, seconds: float, step: Callable[[], None], /) -> bool:
         """Runs the step in the background. Returns False if that is impossible."""
 
@@ -39,13 +51,18 @@ class ProbeHost(Protocol):
 
 @dataclass(slots=True)
 class NodeWatch:
-    """The liveness state of one node. `pinged_at` is the time of the first ping since its last answer."""
+    """What is known about one node. All fields are times on the client's clock; an infinite one means "never"."""
 
     heard_at: float = -inf
+    """Its latest answer, to a call or to a ping."""
     pinged_at: float = inf
+    """The first ping since that answer. A node is not silent before it has had time to answer this."""
     next_ping_at: float = -inf
+    """No ping before this time. It lies ahead while one is in flight."""
     cut_off_at: float = -inf
+    """When it was last found cut off. That ends the slow attempts that had begun by then, and no later ones."""
     next_leader_check_at: float = -inf
+    """No check of its leaders before this time. It lies ahead during a check, and for a pause after it."""
 
 
 class AsyncWatchdog:
@@ -56,6 +73,7 @@ class AsyncWatchdog:
         self._routing = routing
         self._now = now
         self._attempts: dict[Callable[[], object], tuple[SendRequest, float]] = {}
+        """The request and the start of each watched attempt, by the function that abandons it."""
         self._nodes: dict[str, NodeWatch] = {}
         self._is_tick_due = False
 
@@ -69,6 +87,7 @@ class AsyncWatchdog:
         return self._attempts.pop(abandon, None) is not None
 
     def record_answer(self, address: str) -> None:
+        """Notes that a node has answered, which ends its silence for all attempts."""
         if (node := self._nodes.get(address)) is not None:
             node.heard_at = self._now()
             node.pinged_at = inf
@@ -84,12 +103,14 @@ class AsyncWatchdog:
         return node.cut_off_at >= began_at
 
     def _node(self, address: str) -> NodeWatch:
+        """The state of a node. Creating one drops those of the nodes that the client no longer knows."""
         if (node := self._nodes.get(address)) is None:
             self._nodes = {known: each for known, each in self._nodes.copy().items() if known in self._routing.nodes}
             node = self._nodes[address] = NodeWatch()
         return node
 
     def _schedule_tick(self) -> bool:
+        """Makes sure that a tick is due. Returns False if the host can't run one."""
         if self._is_tick_due:
             return True
         is_started = False
@@ -111,6 +132,7 @@ class AsyncWatchdog:
             self._schedule_tick()
 
     def _is_silent(self, send: SendRequest, began_at: float, now: float) -> bool:
+        """Whether the node of an attempt is silent. Pings it well before that, so that a working node can answer."""
         node = self._node(send.address)
         quiet_s = now - max(began_at, node.heard_at)
         if quiet_s >= PING_SHARE * send.silence_s and now >= node.next_ping_at and (host := self._host()) is not None:
@@ -135,6 +157,7 @@ class AsyncWatchdog:
             node.next_leader_check_at = self._now() + LEADER_CHECK_S
             return
         self._routing.observe_leaderless(leaderless)
+        # A node that this one reaches may be on the same side of a network partition, so it is a poor witness.
         reached = set(reached_leaders(own).values())
         same_side = {address for address, known in self._routing.nodes.items() if known.node_id in reached}
         witness = self._routing.choose_witness({send.address, *same_side}, self._now())

@@ -1,14 +1,19 @@
 """Applies the committed entries of all groups of a node, without blocking the event loop for long (P8).
 
-The write loop (write_loop.py) calls `take_slices`, which collects the newly committed entries and cuts them into
-*slices*. A slice is the work between two turns of the event loop. For each slice, `apply` passes the entries to the
-state machines of their groups. These *stage* their changes: they add them to a batch in memory, which the write loop
-then writes to the engine. Usually there is one slice, and all of its entries are applied.
+To *apply* an entry is to pass it to the state machine of its group, which *stages* its changes: it adds them to a batch
+in memory. The write loop (write_loop.py) then writes that batch to the engine. Usually a group commit is just this:
+`take_slices` collects the newly committed entries, `apply` stages them all, and the loop writes the batch.
 
-A slice has two budgets: time, and *work*, which estimates processor time in bytes read and written (a MiB is about
-5 ms; statemachine/cost.py). The cost of an entry is known only once it runs, so a slice can use up either early. Its
-remaining entries then go to the `Backlog`, from which later group commits take them, group by group. A state machine
-may also *pause* within a heavy entry, which then goes to the backlog too. Each group applies its entries in log order.
+The rest of this module is for entries that take too long for that. A *slice* is what runs between two turns of the
+event loop. It has a budget of time and one of *work*, which estimates processor time in bytes read and written (a MiB
+is about 5 ms; statemachine/cost.py). The cost of an entry is known only once it runs, so a slice can use up either
+budget early. After `apply`, each entry of a slice is in one of four states:
+
+* *Applied*: its changes are staged, and its outcomes are returned.
+* *Waiting*: it has not begun, because a budget was used up, or an earlier entry of its group waits. It is in the
+  `Backlog`, from which later group commits take entries group by group. So each group keeps its log order.
+* *Paused*: its state machine has stopped between two of its operations. It is in the backlog too, and continues there.
+* *Failed*: a row of its group is damaged, or a command is unknown. Nothing of that group in the slice takes effect.
 
 The applier also deletes applied entries from the logs (`compact_logs`). See docs/internals/consensus.md.
 """

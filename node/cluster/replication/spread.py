@@ -1,7 +1,15 @@
-"""Chooses changes of a group's voters that never let its quorum depend on one more host or zone.
+"""Chooses the steps by which a group moves to its target nodes, so that no step lets one more host or zone stop it.
 
-On three hosts, one of them has two of any four voters. So a group skips that step, and changes several voters in a
-joint configuration. See docs/internals/cluster.md, "Changing several voters at once".
+A *place* is a zone or a host. It is *vital* to a set of voters if it has at least half of them, because the others are
+then no majority. A set of voters is *spread* if each of its vital places is also vital to the present voters or to the
+*targets*, the nodes that the topology wants for the group. Every step must lead to a spread set.
+
+Usually a step changes one voter. But take voters on the hosts A, B and C, and a move between two nodes of A:
+
+    A1 B C  ->  A1 A2 B C  ->  A2 B C      With two of the four voters, A would be vital in between.
+    A1 B C  ->  A2 B C                     So A2 joins and A1 leaves in one *joint* change.
+
+See docs/internals/cluster.md, "Changing several voters at once".
 """
 
 from collections import Counter
@@ -20,10 +28,9 @@ Place = tuple[str, ...]
 
 
 class Spread:
-    """Finds the smallest next change of a group's voters that adds no *vital* place (see `vital_places`).
+    """Finds the smallest next change of a group's voters that leaves them spread.
 
-    Places that are vital to the present voters or to the targets are allowed, so a group can always reach its targets.
-    `is_able` says whether a member works.
+    The targets themselves always count as spread, so a group can reach them. `is_able` says whether a member works.
     """
 
     def __init__(
@@ -33,9 +40,10 @@ class Spread:
         self._targets = topology.targets_of(group)
         self._voters = frozenset(voters)
         self._is_able = is_able
-        # Those that do not work come first.
         self._surplus_voters = sorted((node for node in voters if node not in self._targets), key=is_able)
+        """The voters that must leave in the end. Those that do not work come first."""
         self._voters_min = min(len(voters), len(self._targets))
+        """No joint change leaves fewer voters than this."""
         self._allowed_vital_places = vital_places(topology, voters) | vital_places(topology, self._targets)
 
     def promotion(self, learners: Sequence[str]) -> VoterChange | None:
@@ -44,10 +52,11 @@ class Spread:
             if self._may_change_alone(learner):
                 return VoterChange(promoted=(learner,))
         wanted = [node for node in learners if node in self._targets]
-        changes = (
-            self._joint_change(node, [*wanted[at + 1 :], *self._surplus_voters]) for at, node in enumerate(wanted)
-        )
-        return next(filter(None, changes), None)
+        for at, learner in enumerate(wanted):
+            partners = [*wanted[at + 1 :], *self._surplus_voters]  # the earlier learners were tried with this one
+            if change := self._joint_change(learner, partners):
+                return change
+        return None
 
     def removal(self, member: str) -> VoterChange | None:
         """A change that removes this member. None if the group needs a new voter first."""
@@ -61,7 +70,10 @@ class Spread:
         return self._is_spread(self._voters ^ {node})  # the voters after the node has joined or left
 
     def _joint_change(self, node: str, others: Sequence[str]) -> VoterChange | None:
-        """Lets the node join or leave the voters, together with as few of the others as possible."""
+        """Lets the node join or leave the voters, together with as few of the others as possible.
+
+        Each changed node switches sides: a learner is promoted, and a voter is removed.
+        """
         for count in range(1, len(others) + 1):
             for partners in combinations(others, count):
                 changed = (node, *partners)
@@ -77,6 +89,7 @@ class Spread:
         return vital_places(self._topology, voters) <= self._allowed_vital_places
 
     def _has_majority(self, voters: Collection[str]) -> bool:
+        """Whether most of these voters work. Otherwise the change could not be committed."""
         return is_quorum(self._is_able, voters)
 
 

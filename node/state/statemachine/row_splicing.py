@@ -1,6 +1,16 @@
-"""Replaces the entries of one index in a row, without decoding its other entries. encoding.py has the format.
+"""Cuts the entries of one index out of a row, so that they can be replaced without decoding the row's other entries.
 
-A build or a drop does this for every record. An *entry list* is a sequence of entries, each after its size.
+An index build or drop does this for every record, so it works on bytes. encoding.py has the whole format:
+
+    row         kind (1) | version (8) | create version (8) | size of the entry list (4) | entry list | value, expiry
+    entry list  size word (4) | entry | size word (4) | entry | ...
+    entry       escaped name of the index | escaped value
+
+A *size word* has the size of its entry. Its highest bit, DERIVED, is set if a declared index has derived the entry from
+the value, and clear if the client has written an *explicit* entry. Only derived entries are ever cut out, so an
+explicit one stays even if it has the same name.
+
+*Escaping* turns each byte 00 into 00 FF, and appends the terminator 00 01 (storage/keyspace.py).
 """
 
 from struct import Struct, error
@@ -10,7 +20,17 @@ from .encoding import DERIVED, EXPIRING_ROW, ROW, ROW_HEAD_BYTES, SIZE_BYTES
 
 ENTRIES_AT = ROW_HEAD_BYTES + SIZE_BYTES
 
-_read_head = Struct(">cQ8xI").unpack_from
+SIZE_BITS = DERIVED - 1
+"""The bits of a size word that have the size."""
+
+SHORT_ENTRY_BYTES_MAX = 0xFE
+"""The size word of a derived entry up to this size, 80 00 00 nn, can occur nowhere else in an entry list.
+
+Within an entry, 00 is followed by FF or 01, so two zeros in a row must begin in a size word. In that of an explicit
+entry they come after the terminator's 01, not after 80. And if the second zero begins a name, FF follows as nn.
+"""
+
+_read_head = Struct(">cQ8xI").unpack_from  # the kind, the version and the size of the entry list
 _read_size = Struct(">I").unpack_from
 _KINDS = (ROW, EXPIRING_ROW)
 
@@ -19,6 +39,12 @@ def split_row(row: bytes, name: bytes) -> tuple[int, bytes, bytes, bytes]:
     """Splits the payload of a row around the index with the escaped `name`. Raises Damaged.
 
     Returns the version, the entry list of all other indexes, the entry list of this one, and the value with its expiry.
+
+    >>> from .encoding import encode_content, encode_derived, with_derived
+    >>> age, city = encode_derived([("age", b"36")]), encode_derived([("city", b"Oslo")])
+    >>> row = ROW + bytes(16) + with_derived(encode_content(b"{}", []), age + city)
+    >>> split_row(row, b"city\\x00\\x01") == (0, age, city, b"{}")
+    True
     """
     try:
         kind, version, size = _read_head(row)
@@ -29,13 +55,16 @@ def split_row(row: bytes, name: bytes) -> tuple[int, bytes, bytes, bytes]:
         raise Damaged("a row can't be read")
     listed = row[ENTRIES_AT:end]
     found = listed.find(name, SIZE_BYTES)
-    if found < 0:
+    if found < 0:  # the row has no entry in this index
         return version, listed, b"", row[end:]
-    # A value or another name can end like this name. But escaped bytes can't imitate the two zeros of a small size.
+
+    # Usually the index has one short entry, which the search has found. But a value or a longer name can also end like
+    # this name. The size word before the match rules that out (SHORT_ENTRY_BYTES_MAX), and a second search rules out
+    # further entries. In any other case, walk the whole list.
     start = found - SIZE_BYTES
-    entry_size = _read_size(listed, start)[0] ^ DERIVED
+    entry_size = _read_size(listed, start)[0] - DERIVED  # negative unless the bit is set
     following = found + entry_size
-    if entry_size < 0xFF and following <= size and listed.find(name, following) < 0:
+    if 0 <= entry_size <= SHORT_ENTRY_BYTES_MAX and following <= size and listed.find(name, following) < 0:
         return version, listed[:start] + listed[following:], listed[start:following], row[end:]
     return version, *_split_by_index(listed, name), row[end:]
 
@@ -46,9 +75,9 @@ def _split_by_index(entry_list: bytes, name: bytes) -> tuple[bytes, bytes]:
     own: list[bytes] = []
     start = 0
     while start + SIZE_BYTES <= len(entry_list):
-        (size,) = _read_size(entry_list, start)
-        following = start + SIZE_BYTES + size % DERIVED
-        is_own = size >= DERIVED and entry_list.startswith(name, start + SIZE_BYTES)
+        (size_word,) = _read_size(entry_list, start)
+        following = start + SIZE_BYTES + (size_word & SIZE_BITS)
+        is_own = size_word & DERIVED and entry_list.startswith(name, start + SIZE_BYTES)
         (own if is_own else others).append(entry_list[start:following])
         start = following
     if start != len(entry_list):
@@ -57,11 +86,11 @@ def _split_by_index(entry_list: bytes, name: bytes) -> tuple[bytes, bytes]:
 
 
 def split_entry_list(entry_list: bytes) -> list[bytes]:
-    """The entries of a valid list, as index keys have them."""
+    """The entries of a valid list without their size words, which is how index keys have them."""
     entries = []
     start = 0
     while start < len(entry_list):
         entry_start = start + SIZE_BYTES
-        start = entry_start + _read_size(entry_list, start)[0] % DERIVED
+        start = entry_start + (_read_size(entry_list, start)[0] & SIZE_BITS)
         entries.append(entry_list[entry_start:start])
     return entries
