@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
-from support import cpu_times, doses, logged_failures, missing_rocksdb, tiers
+from support import cpu_times, logged_failures, missing_rocksdb, sampling, tiers
 from support.late_connections import close_late_connections
 from support.reruns import RerunPolicy
 from support.skips import SkipGuard
@@ -39,7 +39,7 @@ settings.load_profile("quick")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    for plugin in (cpu_times, doses, missing_rocksdb, tiers):
+    for plugin in (cpu_times, sampling, missing_rocksdb, tiers):
         pluginmanager.register(plugin)
     parser.addoption("--seeds", type=int, default=1, help="the number of simulation seeds")
     parser.addoption("--first-seed", type=int, default=0, help="the first simulation seed")

@@ -4,7 +4,7 @@ from collections.abc import Generator, Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from support.fronts import NodeFront
+from support.interfaces import NodeInterface
 from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_nodes
 
 from ringhold.testing import LocalCluster
@@ -36,8 +36,8 @@ def node_logs(arguments: dict[str, object]) -> list[Path]:
 
 
 @pytest.fixture(scope="module", params=["grpc", pytest.param("direct", marks=pytest.mark.long)])
-def front(request: pytest.FixtureRequest) -> NodeFront:
-    """Runs tests over both fronts. Their nodes should depend on it, so that the second run finds no keys or users."""
+def interface(request: pytest.FixtureRequest) -> NodeInterface:
+    """Runs tests over both interfaces. Their nodes should depend on it, so the second run finds no keys or users."""
     return request.param
 
 

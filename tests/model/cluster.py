@@ -65,7 +65,7 @@ class ModelCluster:
         self.rng = rng = random.Random(world.seed)
         self.drops_anchors = world.drops_anchors
         self._world = world
-        self._fronts: dict[str, dict[str, GrpcMethod]] = {}
+        self._interfaces: dict[str, dict[str, GrpcMethod]] = {}
         self._wiring = Wiring(InvariantChecker(), rng, Trace(loop.time), self.failures.append)
         environment = self._wiring.environment(world.nodes, Limits(**world.limits), self._node_failed)
         names = [f"n{number}" for number in range(1, world.nodes + 1)]
@@ -110,7 +110,7 @@ class ModelCluster:
             machine.clock.drift(1.0)
             machine.boot()
             assert machine.process is not None
-            self._fronts[machine.name] = machine.process.run(fronts_of, machine)
+            self._interfaces[machine.name] = machine.process.run(interfaces_of, machine)
         assert await holds_within(30, lambda: all(machine.is_ready for machine in machines)), self.failures
         # A transfer of leadership sets back the log time, so TTLs would end later than the model allows.
         assert await holds_within(30, lambda: all(map(leads_its_groups, machines))), self.failures
@@ -130,7 +130,7 @@ class ModelCluster:
 
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":
         name = address.partition(":")[0]
-        return Channel(self, self._machines[name], self._fronts[name])
+        return Channel(self, self._machines[name], self._interfaces[name])
 
 
 @asynccontextmanager
@@ -152,7 +152,7 @@ def leads_its_groups(machine: Machine) -> bool:
     return all(replication.groups.has_read_lease(group) for group in preferred if preferred[group] == machine.node_id)
 
 
-def fronts_of(machine: Machine) -> dict[str, GrpcMethod]:
+def interfaces_of(machine: Machine) -> dict[str, GrpcMethod]:
     """The gRPC handlers of a node by their paths."""
     node = machine.node
     assert node is not None
@@ -186,10 +186,10 @@ def without_anchors(path: str, encoded: bytes) -> bytes:
 class Channel:
     """What the client uses of `grpc.aio.Channel`."""
 
-    def __init__(self, cluster: ModelCluster, machine: Machine, fronts: dict[str, GrpcMethod]) -> None:
+    def __init__(self, cluster: ModelCluster, machine: Machine, interfaces: dict[str, GrpcMethod]) -> None:
         self._cluster = cluster
         self._machine = machine
-        self._fronts = fronts
+        self._interfaces = interfaces
 
     def unary_unary(self, path: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Any:
         async def call(request: bytes, timeout: float, metadata: Any) -> Any:
@@ -199,7 +199,7 @@ class Channel:
             try:
                 async with asyncio.timeout(timeout):
                     await asyncio.sleep(self._cluster.rng.uniform(*CLIENT_DELAY_S))
-                    response = await self._serve(path, self._fronts[path].call(request, context), context)
+                    response = await self._serve(path, self._interfaces[path].call(request, context), context)
                     await asyncio.sleep(self._cluster.rng.uniform(*CLIENT_DELAY_S))
             except TimeoutError:
                 raise rpc_error(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded", ()) from None
@@ -210,7 +210,7 @@ class Channel:
     def stream_stream(self, path: str, encode: Callable[[Any], bytes], decode: Callable[[bytes], Any]) -> Any:
         def call(requests: AsyncIterator[Any], metadata: Any) -> Stream:
             context = CallContext(metadata, 0, decode)
-            handler = self._fronts[path].watch((encode(request) async for request in requests), context)
+            handler = self._interfaces[path].watch((encode(request) async for request in requests), context)
             return Stream(self._serve(path, handler, context), context.responses)
 
         return call

@@ -26,7 +26,7 @@ class CrashingCluster(ModelCluster):
 
     def _open_channel(self, address: str, *_: Any, **__: Any) -> Channel:
         machine = self.gateway or self._machines[address.partition(":")[0]]
-        return BreakingChannel(self, machine, self._fronts[machine.name])
+        return BreakingChannel(self, machine, self._interfaces[machine.name])
 
 
 class BreakingChannel(Channel):

@@ -22,7 +22,7 @@ from ringhold.api.client._core.routing import ProbeReport
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
-from .cluster import CallContext, Channel, ModelCluster, fronts_of, rpc_error
+from .cluster import CallContext, Channel, ModelCluster, interfaces_of, rpc_error
 from .worlds import World
 
 CONFIG = ClientConfig(direct=False)
@@ -116,7 +116,7 @@ class RemoteCluster(ModelCluster):
         machine.node_name = machine.host = machine.node_name or machine.name
         machine.name += "-moved"
         machine.boot()
-        self._fronts[machine.name] = process_on(machine).run(fronts_of, machine)
+        self._interfaces[machine.name] = process_on(machine).run(interfaces_of, machine)
 
     async def move_all(self) -> None:
         """Moves one node after another, as a rollout does."""
@@ -158,7 +158,7 @@ class RemoteCluster(ModelCluster):
         if machine is None or not self.answers(process_on(machine)):
             await asyncio.sleep(CONFIG.connect_timeout_s)
             return None
-        return Connection(process_on(machine), self._fronts[machine.name])
+        return Connection(process_on(machine), self._interfaces[machine.name])
 
     def _start_probe(self, address: str, report: ProbeReport) -> bool:
         loop = asyncio.get_running_loop()
@@ -178,7 +178,7 @@ def process_on(machine: Machine) -> Process:
 @dataclass(frozen=True)
 class Connection:
     process: Process
-    fronts: dict[str, Any]
+    interfaces: dict[str, Any]
 
 
 class LateHandlers:
@@ -201,7 +201,7 @@ class RemoteChannel(Channel):
 
     def __init__(self, cluster: RemoteCluster, address: str) -> None:
         self._cluster = cluster
-        self._fronts: Any = LateHandlers()
+        self._interfaces: Any = LateHandlers()
         self._address = address
         self._connecting: asyncio.Future[Connection | None] | None = None
 
@@ -214,7 +214,7 @@ class RemoteChannel(Channel):
         connection = await self._connect()
         process, closed = connection.process, self._cluster.end_of(connection.process)
         await self._wait_while_silent(process)
-        handler: Coroutine[Any, Any, Any] = getattr(connection.fronts[path], kind)(*arguments)
+        handler: Coroutine[Any, Any, Any] = getattr(connection.interfaces[path], kind)(*arguments)
         context: CallContext = arguments[-1]
         context.write = partial(self._write, process, context.write)  # type: ignore[method-assign]
         served = process.run(asyncio.ensure_future, handler)

@@ -29,7 +29,7 @@ GET, SET, BATCH = (METHODS[f"{KV}/{name}"] for name in ("Get", "Set", "Batch"))
 LOOKUP, SIMPLE_LOOKUP = (METHODS[f"{service}/GetByIndex"] for service in (KV, SIMPLE))
 
 
-class Front:
+class Interface:
     """The dispatcher of a simulated node."""
 
     def __init__(self, machine: Machine) -> None:
@@ -66,7 +66,7 @@ def test_each_delay_is_blamed_on_its_stage() -> None:
 
     async def script(cluster: ScriptedCluster) -> None:
         machines = cluster.leader_first()
-        leader, other = Front(machines[0]), Front(machines[1])
+        leader, other = Interface(machines[0]), Interface(machines[1])
         write = kv_pb2.SetRequest(key=KEYS[0], value=b"v")
         await other.call(SET, write)
         assert not (await other.activity()).slow_requests
@@ -74,10 +74,10 @@ def test_each_delay_is_blamed_on_its_stage() -> None:
         usual_s = machines[0].sync_s
         for machine in machines:
             machine.sync_s = (0.3, 0.3)
-        for front in (leader, other):
-            first = asyncio.ensure_future(front.call(SET, write))
+        for interface in (leader, other):
+            first = asyncio.ensure_future(interface.call(SET, write))
             await pass_time(0.05)
-            await asyncio.gather(first, front.call(BATCH, kv_pb2.BatchRequest(operations=[{"set": write}])))
+            await asyncio.gather(first, interface.call(BATCH, kv_pb2.BatchRequest(operations=[{"set": write}])))
         found = (await other.activity()).slow_requests
         assert [(slow.node, slow.method) for slow in found] == [
             (machine.name, method) for machine in (machines[1], machines[0]) for method in ("Batch", "Set")
@@ -116,27 +116,27 @@ def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
     """Among cold keys in a fixed cycle. Keys need the right to read, and a node that fails is named."""
 
     async def script(cluster: ScriptedCluster) -> None:
-        fronts = [Front(machine) for machine in cluster.leader_first()]
+        interfaces = [Interface(machine) for machine in cluster.leader_first()]
 
-        async def read(front: Front) -> None:
+        async def read(interface: Interface) -> None:
             for number in range(2_000):
                 key, host = (b"hot", "10.0.0.2") if number % 4 == 0 else (b"cold%d" % number, "10.0.0.1")
                 request = kv_pb2.GetRequest(key=key, consistency=kv_pb2.CONSISTENCY_STALE)
                 with pytest.raises(KeyNotFound):
-                    await front.dispatcher.call(GET, request, plain_caller(address=f"ipv4:{host}:1"), 1.0)
+                    await interface.dispatcher.call(GET, request, plain_caller(address=f"ipv4:{host}:1"), 1.0)
                 if number % 2:
                     await pass_time(0.002)
 
-        await asyncio.gather(*(front.run(read(front)) for front in fronts[:2]))
+        await asyncio.gather(*(interface.run(read(interface)) for interface in interfaces[:2]))
         for _ in range(LIMIT_MAX + 5):
-            fronts[1].log.add_slow(SlowRequest(method="Get", key=b"secret"), fronts[1].machine.clock.now())
-        del fronts[2].machine.node.peer_service.handlers["activity_limit"]
+            interfaces[1].log.add_slow(SlowRequest(method="Get", key=b"secret"), interfaces[1].machine.clock.now())
+        del interfaces[2].machine.node.peer_service.handlers["activity_limit"]
 
-        found = await fronts[0].activity(limit=1_000)
+        found = await interfaces[0].activity(limit=1_000)
         assert [(each.operations, each.errors, sum(each.latency_counts)) for each in found.nodes] == [
             (2_000, 0, 2_000)
         ] * 2
-        assert [each.name for each in found.silent_nodes] == [fronts[2].machine.name]
+        assert [each.name for each in found.silent_nodes] == [interfaces[2].machine.name]
         assert (len(found.slow_requests), sum(each.slow_requests for each in found.nodes)) == (LIMIT_MAX, LIMIT_MAX + 5)
         hot, next_one = found.hot_keys[:2]
         assert (hot.key, hot.reads_per_s, hot.writes_per_s) == (b"hot", pytest.approx(500, rel=0.3), 0)
@@ -146,11 +146,11 @@ def test_hot_keys_and_callers_are_summed_over_the_nodes() -> None:
             ("10.0.0.2", pytest.approx(500, rel=0.3)),
         ]
 
-        limited = await fronts[0].activity(Permissions("u", {Right.READ: (b"cold",)}))
+        limited = await interfaces[0].activity(Permissions("u", {Right.READ: (b"cold",)}))
         assert {each.key[:4] for each in limited.hot_keys} == {b"cold"}
         assert {(each.key, each.is_key_hidden) for each in limited.slow_requests} == {(b"", True)}
         await pass_time(25)
-        assert not (await fronts[0].activity()).hot_keys
+        assert not (await interfaces[0].activity()).hot_keys
 
     assert not run_script(script).violations
 
@@ -159,31 +159,31 @@ def test_a_slow_lookup_names_its_index_and_its_matches_but_not_its_value() -> No
     """In each form of a response. A lookup that has failed has no number, which differs from one without matches."""
 
     async def script(cluster: ScriptedCluster) -> None:
-        front, logged = Front(cluster.leader_first()[0]), []
-        front.log._log = lambda _event, **fields: logged.append(fields)
-        observer = RequestObserver(front.machine.node)
+        interface, logged = Interface(cluster.leader_first()[0]), []
+        interface.log._log = lambda _event, **fields: logged.append(fields)
+        observer = RequestObserver(interface.machine.node)
         observer.ended_from_s = observer._slow_s = 0.0  # every request is slow
-        front.dispatcher.report_to(observer)
+        interface.dispatcher.report_to(observer)
         for key in KEYS[:2]:
-            await front.call(SET, kv_pb2.SetRequest(key=key, indexes=[{"name": "by_state", "value": b"secret"}]))
+            await interface.call(SET, kv_pb2.SetRequest(key=key, indexes=[{"name": "by_state", "value": b"secret"}]))
         lookup = {"index": "by_state", "equals": b"secret"}
-        await front.call(
+        await interface.call(
             SIMPLE_LOOKUP, SIMPLE_LOOKUP.request_type(index="by_state", value=b"secret").SerializeToString()
         )
         for options in ({}, {"stored_format": 1}, {"count_only": True}, {"equals": b"none"}):
-            await front.call(LOOKUP, kv_pb2.GetByIndexRequest(**lookup | options))
-        await front.call(LOOKUP, kv_pb2.GetByIndexRequest(index="by_state", select={}, count_by_value=True))
+            await interface.call(LOOKUP, kv_pb2.GetByIndexRequest(**lookup | options))
+        await interface.call(LOOKUP, kv_pb2.GetByIndexRequest(index="by_state", select={}, count_by_value=True))
         with pytest.raises(InvalidRequest):
-            await front.call(LOOKUP, kv_pb2.GetByIndexRequest(index="x" * 1_000, equals=b"secret"))
+            await interface.call(LOOKUP, kv_pb2.GetByIndexRequest(index="x" * 1_000, equals=b"secret"))
 
-        activity = await front.activity()
+        activity = await interface.activity()
         found = [(each.index, each.matches) for each in result_of(ClusterActivity, activity).slow_requests[::-1]]
         assert found == [("", None)] * 2 + [("by_state", 2)] * 4 + [("by_state", 0), ("by_state", 2), ("x" * 256, None)]
         assert ("GetByIndex", "by_state", 2) in [(each["method"], each["index"], each["matches"]) for each in logged]
         assert "secret" not in f"{logged} {activity}"
         for key in KEYS[:2]:
-            await front.run(
-                front.machine.node.gateway.mutate(kv_pb2.DeleteRequest(key=key), front.machine.clock.now() + 9)
+            await interface.run(
+                interface.machine.node.gateway.mutate(kv_pb2.DeleteRequest(key=key), interface.machine.clock.now() + 9)
             )
 
     (violation,) = run_script(script).violations  # the checkers count only the writes of their own clients
@@ -194,11 +194,11 @@ def test_the_throttled_reads_of_a_backup_are_not_slow_requests() -> None:
     """A Get that takes as long is one."""
 
     async def script(cluster: ScriptedCluster) -> None:
-        front = Front(cluster.leader_first()[0])
-        observer, caller = RequestObserver(front.machine.node), plain_caller(address="ipv4:10.0.0.1:1")
+        interface = Interface(cluster.leader_first()[0])
+        observer, caller = RequestObserver(interface.machine.node), plain_caller(address="ipv4:10.0.0.1:1")
         for method in (GET, METHODS[f"{BACKUPS}/ReadInstant"]):
             observer.end(EndedRequest(method, method.request_type(), caller, 9.0, "OK", 0.0, 0.0, 2 * SLOW_S))
-        assert [slow.method for slow in front.log.report(LIMIT_MAX).slow_requests] == ["Get"]
+        assert [slow.method for slow in interface.log.report(LIMIT_MAX).slow_requests] == ["Get"]
 
     assert not run_script(script).violations
 

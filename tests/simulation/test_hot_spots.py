@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from simulation.test_activity import GET, Front
+from simulation.test_activity import GET, Interface
 from simulation.test_index_builds import soon
 from simulation.test_index_rights import with_users
 from simulation.test_usage import store
@@ -51,16 +51,16 @@ async def test_load_on_one_tag_or_key_is_summed_over_the_gateways_and_forgotten(
     """No gateway alone reaches the minimum. A cluster with users does not show the tag."""
     monkeypatch.setattr(hot_spots, "BUSY_PER_S_MIN", 30)
 
-    async def read(front):
+    async def read(interface):
         for number in range(int(22 * WINDOW_S)):
             sent = key % (b"" if b"%.0b" in key else number)
             request = kv_pb2.GetRequest(key=sent, consistency=kv_pb2.CONSISTENCY_STALE)
             with suppress(KeyNotFound):
-                await front.dispatcher.call(GET, request, plain_caller(), 1.0)
+                await interface.dispatcher.call(GET, request, plain_caller(), 1.0)
             await pass_time(0.05)
 
     async with cluster() as made:
-        await asyncio.gather(*(front.run(read(front)) for front in map(Front, made.machines[:2])))
+        await asyncio.gather(*(interface.run(read(interface)) for interface in map(Interface, made.machines[:2])))
         problems = await problems_of(made.node(0))
         if named is None:
             assert not problems

@@ -1,4 +1,4 @@
-"""A dispatcher behind one of its fronts, built as the product builds its servers."""
+"""A dispatcher behind one of its interfaces, built as the product builds its servers."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -26,8 +26,8 @@ from ringhold.ring.topology import NO_ACCESS_RULES
 
 from .direct import RawDirect, direct_server
 
-Front = Literal["nghttp2", "direct"]
-FRONTS = ("nghttp2", "direct")
+Interface = Literal["nghttp2", "direct"]
+INTERFACES = ("nghttp2", "direct")
 
 SERVICE = "test.KV"
 CLUSTER_ID = "0123456789abcdef"
@@ -94,7 +94,7 @@ async def call_server(
     answer: Answer,
     limits: Limits | None = None,
     check_ready: Callable[[], None] = always_ready,
-    implementation: Front = "nghttp2",
+    implementation: Interface = "nghttp2",
     watches: Any = None,
 ) -> AsyncIterator[CallServer]:
     """Run `answer` behind everything that the server does for each call."""
@@ -111,9 +111,9 @@ async def call_server(
 
 
 @asynccontextmanager
-async def serving(calls: Dispatcher, limits: Limits, front: Front) -> AsyncIterator[tuple[Any, str]]:
-    """A client's connection to a front of the dispatcher, and its address."""
-    if front == "direct":
+async def serving(calls: Dispatcher, limits: Limits, interface: Interface) -> AsyncIterator[tuple[Any, str]]:
+    """A client's connection to an interface of the dispatcher, and its address."""
+    if interface == "direct":
         async with direct_server(calls, limits) as served, RawDirect.connected(served.port) as connection:
             yield connection, f"127.0.0.1:{served.port}"
         return

@@ -1,4 +1,4 @@
-"""The direct front of a dispatcher on a free port, and a client of it that sends any frames."""
+"""The direct interface of a dispatcher on a free port, and a client of it that sends any frames."""
 
 import asyncio
 import socket
@@ -24,7 +24,7 @@ IDENTITY = ("0123456789abcdef", "a")
 
 @dataclass
 class ListeningServer:
-    front: DirectServer
+    interface: DirectServer
     port: int
 
 
@@ -35,14 +35,14 @@ async def direct_server(
     """`given` replaces arguments of `DirectServer`."""
     usual = {"identity": lambda: IDENTITY, "limits": limits or Limits(), "memory": MemoryBudget()}
     arguments = usual | given
-    front = DirectServer(dispatcher=calls, **arguments)
+    interface = DirectServer(dispatcher=calls, **arguments)
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 64 * 1024)  # the system's default may hold megabytes
-        async with serving_http(web.Application(), no_rest, [listener], context, arguments["memory"], front):
+        async with serving_http(web.Application(), no_rest, [listener], context, arguments["memory"], interface):
             try:
-                yield ListeningServer(front, listener.getsockname()[1])
+                yield ListeningServer(interface, listener.getsockname()[1])
             finally:
-                await front.stop(0)
+                await interface.stop(0)
 
 
 async def no_rest(_request: web.BaseRequest) -> web.Response:

@@ -10,7 +10,7 @@ from urllib.error import HTTPError
 import grpc
 import pytest
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
-from support.fronts import NodeFront, channel_over, client_over
+from support.interfaces import NodeInterface, channel_over, client_over
 from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import (
@@ -64,8 +64,8 @@ OPEN_SERVICES = {"grpc.health.v1.Health", *(f"grpc.reflection.{v}.ServerReflecti
 
 
 @pytest.fixture(scope="module")
-def nodes(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3, FEW_PARTITIONS)) as nodes:
+def nodes(interface: NodeInterface, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(interface), 3, FEW_PARTITIONS)) as nodes:
         yield nodes
 
 
@@ -90,7 +90,9 @@ def test_each_served_method_has_a_rule(nodes: Sequence[NodeProcess]) -> None:
             assert f"{name}/{method.name}" in METHODS
 
 
-def test_both_fronts_refuse_each_method_alike(front: NodeFront, nodes: Sequence[NodeProcess], root: str) -> None:
+def test_both_interfaces_refuse_each_method_alike(
+    interface: NodeInterface, nodes: Sequence[NodeProcess], root: str
+) -> None:
     """Without a valid token nothing is served, and a user without a role gets the same reason through either."""
 
     def reason_of(channel: Any, method: str, token: str) -> str:
@@ -101,7 +103,7 @@ def test_both_fronts_refuse_each_method_alike(front: NodeFront, nodes: Sequence[
             return from_rpc_error(error).reason
         return "OK"
 
-    with client_over(front, nodes[0], token=root) as admin:
+    with client_over(interface, nodes[0], token=root) as admin:
         token = admin.admin.create_user("without-role")
     unary = [name for name, method in METHODS.items() if method.kind in {"unary", "change"}]
     with channel_over("grpc", nodes[0]) as over_grpc, channel_over("direct", nodes[0]) as direct:
@@ -114,14 +116,14 @@ def test_both_fronts_refuse_each_method_alike(front: NodeFront, nodes: Sequence[
 
 @pytest.mark.ci_variants("direct")
 def test_rules_hold_on_every_node_when_the_change_returns(
-    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+    interface: NodeInterface, nodes: Sequence[NodeProcess], root: str
 ) -> None:
     """A new token works at once through any node, and a revoked one nowhere."""
     with Client([nodes[0].grpc], token=root) as admin:
         admin.admin.change_access(Role("shop", (Grant(Right.READ, b"orders/"), Grant(Right.WRITE, b"orders/"))))
         for number in range(5):
             token = admin.admin.create_user(f"shop-{number}", roles=["shop"])
-            clients = [client_over(front, node, token=token) for node in nodes]
+            clients = [client_over(interface, node, token=token) for node in nodes]
             for client in clients:
                 client.set("orders/1", "x")
                 with pytest.raises(AccessDenied, match="does not have the permission read 'users/1'"):
@@ -134,14 +136,16 @@ def test_rules_hold_on_every_node_when_the_change_returns(
                 client.close()
 
 
-def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequence[NodeProcess], root: str) -> None:
+def test_operations_of_a_batch_fail_on_their_own(
+    interface: NodeInterface, nodes: Sequence[NodeProcess], root: str
+) -> None:
     """A query has only the keys that the user may read."""
     with Client([nodes[1].grpc], token=root) as admin:
         admin.set("a/1", "x", {"city": "Paris"})
         admin.set("b/1", "x", {"city": "Paris"})
         admin.admin.change_access(Role("a", (Grant(Right.READ, b"a/"), Grant(Right.QUERY, b"city"))))
         token = admin.admin.create_user("reader", roles=["a"])
-    with client_over(front, nodes[1], token=token) as client:
+    with client_over(interface, nodes[1], token=token) as client:
         allowed, other, write = client.batch([Get("a/1"), Get("b/1"), Set("a/1", "y")], raise_on_error=False)
         assert not isinstance(allowed, Exception)
         assert isinstance(other, AccessDenied)
@@ -151,13 +155,13 @@ def test_operations_of_a_batch_fail_on_their_own(front: NodeFront, nodes: Sequen
 
 
 def test_set_many_names_the_keys_that_the_user_may_not_write(
-    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+    interface: NodeInterface, nodes: Sequence[NodeProcess], root: str
 ) -> None:
     """It needs no permission to read."""
     with Client([nodes[1].grpc], token=root) as admin:
         admin.admin.change_access(Role("loader", (Grant(Right.WRITE, b"loaded/"),)))
         token = admin.admin.create_user("loader", roles=["loader"])
-        with client_over(front, nodes[1], token=token) as client, pytest.raises(BatchFailed) as raised:
+        with client_over(interface, nodes[1], token=token) as client, pytest.raises(BatchFailed) as raised:
             client.set_many({"loaded/1": "x", "unloaded/1": "x"})
         assert {key: type(each) for key, each in raised.value.errors_by_key.items()} == {"unloaded/1": AccessDenied}
         assert [each and each.value for each in admin.get_many(["loaded/1", "unloaded/1"])] == [b"x", None]
@@ -206,7 +210,7 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
 
 @pytest.mark.ci_variants("grpc")
 def test_an_index_needs_rights_for_its_name_and_its_records(
-    front: NodeFront, nodes: Sequence[NodeProcess], root: str
+    interface: NodeInterface, nodes: Sequence[NodeProcess], root: str
 ) -> None:
     """Users see only the definitions that they may use or write under, and the audit log has each change."""
     with Client([nodes[0].grpc], token=root, timeout=30) as admin:
@@ -216,7 +220,7 @@ def test_an_index_needs_rights_for_its_name_and_its_records(
             Role("own", (Grant(Right.READ, b"own/"), Grant(Right.WRITE, b"own/"), Grant(Right.INDEX, b"own_")))
         )
         token = admin.admin.create_user("indexer", roles=["own"])
-    with client_over(front, nodes[0], token=token, timeout=30) as client:
+    with client_over(interface, nodes[0], token=token, timeout=30) as client:
         for call in (
             lambda: client.create_index("other", fields=["a"], prefix="own/"),
             lambda: client.create_index("own_all", fields=["a"]),

@@ -8,7 +8,7 @@ from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
-from support.fronts import NodeFront, client_over
+from support.interfaces import NodeInterface, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import AccessDenied, Client, Get, Grant, Increment, RateLimited, Right, Role, StartsWith, Touch
@@ -20,25 +20,25 @@ pytestmark = pytest.mark.long
 
 
 @pytest.fixture(scope="module")
-def node(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 1)) as (node,):
+def node(interface: NodeInterface, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(interface), 1)) as (node,):
         yield node
 
 
 @pytest.fixture(scope="module")
-def clients(front: NodeFront, node: NodeProcess) -> Iterator[dict[str, Client]]:
+def clients(interface: NodeInterface, node: NodeProcess) -> Iterator[dict[str, Client]]:
     """By user: root, and ann and bob, who have their own keys, the keys shared/, and all indexes."""
     with ExitStack() as stack:
         with Client([node.grpc]) as nobody:
-            clients = {"root": client_over(front, node, token=nobody.admin.create_user("root", roles=["admin"]))}
+            clients = {"root": client_over(interface, node, token=nobody.admin.create_user("root", roles=["admin"]))}
         root = stack.enter_context(clients["root"])
         for name in ("ann", "bob"):
             prefixes, rights = (f"{name}/".encode(), b"shared/"), (Right.READ, Right.WRITE, Right.WATCH)
             grants = [Grant(right, prefix) for right in rights for prefix in prefixes]
             root.admin.change_access(Role(name, (*grants, Grant(Right.QUERY))))
             token = root.admin.create_user(name, roles=[name])
-            clients[name] = stack.enter_context(client_over(front, node, token=token))
-        clients["ann again"] = stack.enter_context(client_over(front, node, token=root.admin.create_token("ann")))
+            clients[name] = stack.enter_context(client_over(interface, node, token=token))
+        clients["ann again"] = stack.enter_context(client_over(interface, node, token=root.admin.create_token("ann")))
         yield clients
 
 
@@ -107,7 +107,9 @@ def test_a_tenant_exports_without_a_snapshot(clients: dict[str, Client]) -> None
     assert export_file(clients["ann"], BytesIO(), prefix="ann/exported/", consistent=False).records == 1
 
 
-def test_a_limited_user_is_told_when_to_retry(front: NodeFront, clients: dict[str, Client], node: NodeProcess) -> None:
+def test_a_limited_user_is_told_when_to_retry(
+    interface: NodeInterface, clients: dict[str, Client], node: NodeProcess
+) -> None:
     """By the client and by REST, and the metrics count it. Reads go on."""
     root, role = clients["root"], Role("slow", (Grant(Right.READ), Grant(Right.WRITE), Grant(Right.METRICS)), 10_000, 1)
     root.admin.change_access(role)
@@ -118,7 +120,7 @@ def test_a_limited_user_is_told_when_to_retry(front: NodeFront, clients: dict[st
         headers = {"Authorization": f"Bearer {token}"}
         return urlopen(Request(f"http://{node.http}{path}", headers=headers, **named), timeout=30)
 
-    with client_over(front, node, token=token) as slow:
+    with client_over(interface, node, token=token) as slow:
         assert slow.whoami().written_bytes_per_s_max == 1
         slow.set("slow", bytes(10_000))
         with pytest.raises(RateLimited, match="user slow is limited to 1 written bytes per second") as refused:

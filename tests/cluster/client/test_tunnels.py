@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 from support.connect_proxy import connect_proxy
-from support.fronts import meet_leaders
+from support.interfaces import meet_leaders
 from support.node_certificates import certificates
 from support.nodes import node_processes, running_nodes
 from support.relay import relay_to

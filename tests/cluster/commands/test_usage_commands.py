@@ -37,7 +37,7 @@ def rest(node, method, path, body=None):
             return error.code, json.load(error)
 
 
-def test_every_front_shows_the_same_tree(shared_one, run, client):
+def test_every_interface_shows_the_same_tree(shared_one, run, client):
     """A key can't control the terminal, and the rows below a prefix add up to it."""
     client.batch([Set("du/a/1", "12345"), Set(b"du/\x1b\xff:1", "1", {"i": "v"}), Set("du/c/1", ""), Set("du/own", "")])
     plain = run("du", "du/", "--limit", "2", "-o", "plain").out
@@ -61,7 +61,7 @@ def test_wrong_input_is_a_usage_error(run, words):
     assert (result.code, result.out, len(result.err.splitlines())) == (2, b"", 1)
 
 
-async def test_every_front_refuses_a_write_beyond_the_quota(shared_one, run, client):
+async def test_every_interface_refuses_a_write_beyond_the_quota(shared_one, run, client):
     client.set("q/1", "x" * 1_000)
     assert json.loads(run("quota", "set", "q/", "1kB", "-o", "json").out) == {"prefix": "q/", "bytes_max": 1_000}
     wait_until(lambda: client.admin.quotas()[0].is_full, "the quota is used up")

@@ -19,7 +19,7 @@ from types import SimpleNamespace
 
 import grpc
 import pytest
-from support.fronts import channel_over
+from support.interfaces import channel_over
 from support.local_directories import nodes_of, wait_until_stopped
 from support.network_peers import KINDS, PeerAddress, hello_status
 from support.nodes import wait_until

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from chaos.network import DEVICE, Network, ip
-from support.fronts import channel_over
+from support.interfaces import channel_over
 from support.nodes import NodeProcess, running_nodes
 
 from ringhold import Client
@@ -32,8 +32,8 @@ def main(folder: str, listen_host: str, *hosts: str) -> None:
     node = NodeProcess("a", f"{listen_host}:50051", f"{listen_host}:50052", Path(folder, "a"), arguments.split())
     with running_nodes([node]):
         for host in hosts:
-            for front in ("grpc", "direct"):
-                with channel_over(front, replace(node, grpc=f"{host}:50051", http=f"{host}:50052")) as channel:
+            for interface in ("grpc", "direct"):
+                with channel_over(interface, replace(node, grpc=f"{host}:50051", http=f"{host}:50052")) as channel:
                     kv_pb2_grpc.KVStub(channel).Set(kv_pb2.SetRequest(key=b"key", value=b"value"), timeout=60)
             assert rest_answer(host) == "value"
             assert "NOT_LOCAL" in rest_answer(host, other.command_prefix)

@@ -16,7 +16,7 @@ from typing import Any
 
 import grpc
 from support.console import PlainBrowser, Shown
-from support.fronts import DirectChannel
+from support.interfaces import DirectChannel
 
 from ringhold.api.proto.ringhold.v1 import auth_pb2, auth_pb2_grpc, kv_pb2, kv_pb2_grpc
 from ringhold.core.text.addresses import parse_address

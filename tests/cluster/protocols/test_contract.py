@@ -15,7 +15,7 @@ from google.rpc.error_details_pb2 import ErrorInfo
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from grpc_status import rpc_status
-from support.fronts import NodeFront, channel_over, client_over
+from support.interfaces import NodeInterface, channel_over, client_over
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_for_preferred_leaders, wait_until
 
 from ringhold import Client, ConditionNotMet, InvalidRequest, MutationResult, RequestOutcome, Resolution
@@ -33,15 +33,15 @@ TIMEOUT_S = 10
 
 
 @pytest.fixture(scope="module")
-def nodes(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3)) as nodes:
+def nodes(interface: NodeInterface, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(interface), 3)) as nodes:
         yield nodes
 
 
 @pytest.fixture(scope="module")
-def channels(front: NodeFront, nodes: Sequence[NodeProcess]) -> Iterator[list[grpc.Channel]]:
+def channels(interface: NodeInterface, nodes: Sequence[NodeProcess]) -> Iterator[list[grpc.Channel]]:
     with ExitStack() as stack:
-        yield [stack.enter_context(channel_over(front, node)) for node in nodes]
+        yield [stack.enter_context(channel_over(interface, node)) for node in nodes]
 
 
 @pytest.fixture(scope="module")
@@ -178,11 +178,11 @@ def add_by_version(client: Client, key: bytes, count: int) -> None:
 
 @pytest.mark.long
 @pytest.mark.ci_variants("direct")
-def test_concurrent_changes_of_one_record_are_not_lost(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
+def test_concurrent_changes_of_one_record_are_not_lost(interface: NodeInterface, nodes: Sequence[NodeProcess]) -> None:
     """Clients of two nodes count together, with Increments and with conditional Sets."""
     with (
-        client_over(front, nodes[0]) as one,
-        client_over(front, nodes[1]) as other,
+        client_over(interface, nodes[0]) as one,
+        client_over(interface, nodes[1]) as other,
         ThreadPoolExecutor(2) as pool,
     ):
         counts = pool.map(lambda client: [client.increment(b"sum") for _ in range(100)], (one, other))
@@ -221,9 +221,9 @@ def test_a_request_is_resolved_through_any_gateway(gateways: list[KVStub]) -> No
     assert gateways[2].Get(kv_pb2.GetRequest(key=b"resolved")).version == version
 
 
-def test_a_client_resolves_a_request(front: NodeFront, nodes: Sequence[NodeProcess]) -> None:
+def test_a_client_resolves_a_request(interface: NodeInterface, nodes: Sequence[NodeProcess]) -> None:
     """The client resolves a request by its error, or by request id, anchor and key."""
-    with client_over(front, nodes[0]) as client:
+    with client_over(interface, nodes[0]) as client:
         client.set("named", "0")
         unknown = in_doubt("the response was lost", b"of a program", 1, b"named")
         assert client.resolve(unknown).outcome is RequestOutcome.ABORTED

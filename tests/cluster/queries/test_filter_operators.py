@@ -1,4 +1,4 @@
-"""`$regex`, `$size` and `$type` in each front and through a collection, on real nodes."""
+"""`$regex`, `$size` and `$type` in each interface and through a collection, on real nodes."""
 
 import json
 import re
@@ -52,7 +52,7 @@ def names(users, wanted):
     return found
 
 
-def test_an_index_serves_an_anchored_pattern_in_each_front(client, users, shared_three, monkeypatch, capsysbinary):
+def test_an_index_serves_an_anchored_pattern_in_each_interface(client, users, shared_three, monkeypatch, capsysbinary):
     wanted = {"name": {"$regex": "^Jo.$"}, "tags": {"$size": 3}, "extra": {"$type": "int"}}
     assert [each.key for each in client.query(wanted, prefix="user/")] == [b"user/3"]
     assert client.query(wanted, prefix="user/").explain().examined == 2

@@ -33,7 +33,7 @@ def index_of(client):
     return next(each for each in client.list_indexes() if each.name == "anew")
 
 
-def test_each_front_changes_only_what_it_is_given(shared_one, client, run):
+def test_each_interface_changes_only_what_it_is_given(shared_one, client, run):
     def rest(method, body=None):
         with urlopen(Request(f"http://{shared_one.http}/v1/rebuilds/anew", body, method=method)) as answer:
             return json.load(answer)

@@ -1,4 +1,4 @@
-"""Caseless and partial indexes in each front, and through a backup, on a real node."""
+"""Caseless and partial indexes in each interface, and through a backup, on a real node."""
 
 import json
 from urllib.error import HTTPError
@@ -106,7 +106,7 @@ def test_each_selection_of_a_caseless_field_is_folded(client, run):
             list(words.find("word", wrong))
 
 
-def test_each_front_declares_shows_and_changes_a_filter(shared_one, client, users, run):
+def test_each_interface_declares_shows_and_changes_a_filter(shared_one, client, users, run):
     def rest(method, path, body=None):
         with urlopen(Request(f"http://{shared_one.http}/v1/{path}", body, method=method)) as answer:
             return json.load(answer)

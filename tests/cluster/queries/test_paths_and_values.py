@@ -1,4 +1,4 @@
-"""One table of paths and values runs through every feature and every front of a real node."""
+"""One table of paths and values runs through every feature and every interface of a real node."""
 
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -8,7 +8,7 @@ from uuid import UUID
 import grpc
 import pytest
 from support.command_line import runner_for
-from support.value_fronts import CommandLine, Grpc, Python, Rest
+from support.value_interfaces import CommandLine, Grpc, Python, Rest
 
 from ringhold import Client, DuplicateValue
 
@@ -56,8 +56,13 @@ def client(shared_one):
 def calls(request, shared_one, client, monkeypatch, capsysbinary):
     with grpc.insecure_channel(shared_one.grpc) as channel:
         command_line = CommandLine(runner_for([shared_one.grpc], monkeypatch, capsysbinary))
-        fronts = {"python": Python(client), "grpc": Grpc(channel), "rest": Rest(shared_one.http), "cli": command_line}
-        yield fronts[request.param]
+        interfaces = {
+            "python": Python(client),
+            "grpc": Grpc(channel),
+            "rest": Rest(shared_one.http),
+            "cli": command_line,
+        }
+        yield interfaces[request.param]
 
 
 @each_case

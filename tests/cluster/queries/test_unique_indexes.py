@@ -214,7 +214,7 @@ def test_a_backup_taken_during_swaps_is_unique_in_another_cluster(client, tmp_pa
             assert [each.key.decode() for each in other.find("u", e)] == [key + "/heir"]
 
 
-async def test_each_front_looks_up_a_value_through_its_claim_and_says_so(client, run, shared_one):
+async def test_each_interface_looks_up_a_value_through_its_claim_and_says_so(client, run, shared_one):
     """Both clients, REST and the command line. The metric counts the pages (P19)."""
 
     def fetched(path):

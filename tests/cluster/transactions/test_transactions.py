@@ -10,7 +10,7 @@ from random import Random
 from uuid import UUID
 
 import pytest
-from support.fronts import NodeFront, client_over
+from support.interfaces import NodeInterface, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes
 from support.rivals import as_rival
 
@@ -47,8 +47,8 @@ class Account:
 
 
 @pytest.fixture(scope="module")
-def node(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 1, ["--partitions", "8"])) as (node,):
+def node(interface: NodeInterface, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(interface), 1, ["--partitions", "8"])) as (node,):
         yield node
 
 
@@ -59,8 +59,8 @@ def token(node: NodeProcess) -> str:
 
 
 @pytest.fixture(scope="module")
-def shared_client(front: NodeFront, node: NodeProcess, token: str) -> Iterator[Client]:
-    with client_over(front, node, token=token, timeout=60) as client:
+def shared_client(interface: NodeInterface, node: NodeProcess, token: str) -> Iterator[Client]:
+    with client_over(interface, node, token=token, timeout=60) as client:
         assert client.admin.explain("a").partition != client.admin.explain("b").partition
         yield client
 
@@ -121,10 +121,12 @@ def test_a_consistent_read_has_a_result_for_each_key(client: Client) -> None:
         client.get_many(["a"], atomic=True, consistency="stale")
 
 
-def test_a_user_who_may_only_read_reads_at_one_instant(front: NodeFront, node: NodeProcess, client: Client) -> None:
+def test_a_user_who_may_only_read_reads_at_one_instant(
+    interface: NodeInterface, node: NodeProcess, client: Client
+) -> None:
     """It can't write in either branch, or read other keys."""
     client.admin.change_access(Role("reader", (Grant(Right.READ, b"a"), Grant(Right.READ, b"b"))))
-    with client_over(front, node, token=client.admin.create_user("eve", roles=["reader"]), timeout=60) as reader:
+    with client_over(interface, node, token=client.admin.create_user("eve", roles=["reader"]), timeout=60) as reader:
         assert values(reader, "a", "b") == [b"10", b"10"]
         assert reader.transaction(lambda txn: txn.get("a").value + txn.get("b").value) == b"1010"
         for refused in (reader.transact().then(Get("a")).otherwise(Set("b", "")), reader.transact().then(Get("c"))):

@@ -52,10 +52,12 @@ async def check_node(choices: Choices) -> None:
     async with served_node(choices.pick((NO_USERS, USERS))) as node:
         loop.set_exception_handler(lambda _, context: node.errors.append(context["exception"]))
         memory, counters = MemoryBudget(), node.dispatcher.counters
-        front = DirectServer(dispatcher=node.dispatcher, identity=lambda: ("c", "a"), limits=Limits(), memory=memory)
-        connection, number = front.connection(UncheckedBytes(memory.unfinished_http_bytes)), 0
+        interface = DirectServer(
+            dispatcher=node.dispatcher, identity=lambda: ("c", "a"), limits=Limits(), memory=memory
+        )
+        connection, number = interface.connection(UncheckedBytes(memory.unfinished_http_bytes)), 0
         connection.connection_made(PlainTransport())
-        positions = {method.name: at for at, method in enumerate(front._service.methods)}
+        positions = {method.name: at for at, method in enumerate(interface._service.methods)}
         while choices.has_more:
             kind, number = choices.byte() % 8, number + 1
             if kind < 5:

@@ -7,7 +7,7 @@ from fnmatch import fnmatch
 from pathlib import Path
 
 import pytest
-from support import doses
+from support import sampling
 from support.makefiles import all_rules
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -52,25 +52,27 @@ def test_a_run_goes_on_only_under_the_same_name(tmp_path: Path) -> None:
     assert run_stages(tmp_path, "good")[1]["good"] == "passed"
 
 
-def test_a_dose_has_each_file_and_respects_markers(pytester) -> None:
+def test_a_sample_has_each_file_and_respects_markers(pytester) -> None:
     numbered = "import pytest\n@pytest.mark.parametrize('n', range(5))\ndef test_n(n): pass\n"
     pytester.makepyfile(test_many=numbered, test_one="def test_one(): pass")
-    ran = pytester.inline_run("--every=2", "-k", "not 0", "--disable-plugin-autoload", plugins=[doses])
+    ran = pytester.inline_run("--every=2", "-k", "not 0", "--disable-plugin-autoload", plugins=[sampling])
     assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == ["test_n[1]", "test_n[3]", "test_one"]
 
 
-def test_a_dose_of_tests_in_order_has_no_gaps(pytester) -> None:
+def test_a_sample_of_tests_in_order_has_no_gaps(pytester) -> None:
     pytester.makeini("[pytest]\nmarkers = in_order")
     marks = "@pytest.mark.in_order\n@pytest.mark.parametrize('n', range(5))"
     pytester.makepyfile(f"import pytest\n{marks}\ndef test_n(n): pass\n")
-    ran = pytester.inline_run("--every=2", "--disable-plugin-autoload", plugins=[doses])
+    ran = pytester.inline_run("--every=2", "--disable-plugin-autoload", plugins=[sampling])
     assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == [f"test_n[{n}]" for n in range(3)]
 
 
 def test_only_the_full_dose_has_the_longest_tests(pytester) -> None:
     pytester.makeini("[pytest]\nmarkers = full_dose")
     pytester.makepyfile("import pytest\n@pytest.mark.full_dose\ndef test_longest(): pass\n")
-    runs = [pytester.inline_run(f"--every={every}", "--disable-plugin-autoload", plugins=[doses]) for every in (1, 2)]
+    runs = [
+        pytester.inline_run(f"--every={every}", "--disable-plugin-autoload", plugins=[sampling]) for every in (1, 2)
+    ]
     assert [len(each.listoutcomes()[0]) for each in runs] == [1, 0]
 
 

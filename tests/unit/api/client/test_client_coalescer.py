@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.fake_store import request_of
-from support.fronts import meet_leaders
+from support.interfaces import meet_leaders
 from support.polling import poll_until
 
 from ringhold import AsyncClient, ClientConfig, InDoubt, InvalidRequest, KeyNotFound, Record, RingholdError, Unavailable

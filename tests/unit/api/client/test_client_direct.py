@@ -31,7 +31,7 @@ PATIENT = ClientConfig(attempt_timeout_s=60, bulk_attempt_timeout_s=60)
 
 
 class Node:
-    """Each value is the name of the front that has served it. Over a direct connection, the key `wait` never ends."""
+    """Each value is the interface that has served it. Over a direct connection, the key `wait` never ends."""
 
     def __init__(self) -> None:
         self.address = self.http_address = ""
@@ -40,9 +40,9 @@ class Node:
         self.topologies = 0
         self.direct = self.dispatcher("direct")
 
-    def dispatcher(self, front: str):
+    def dispatcher(self, interface: str):
         handlers = {"Get": self.get, "Set": self.set, "Batch": self.batch}
-        by_method = {METHODS[f"{KV}/{name}"]: partial(handler, front) for name, handler in handlers.items()}
+        by_method = {METHODS[f"{KV}/{name}"]: partial(handler, interface) for name, handler in handlers.items()}
         return dispatcher_of({METHODS[f"{CLUSTER}/Topology"]: self.topology, **by_method})
 
     async def topology(self, _request, _deadline) -> cluster_pb2.TopologyResponse:
@@ -53,26 +53,26 @@ class Node:
             cluster_id=IDENTITY[0], feature_level=FEATURE_LEVEL, epoch=1, nodes=[node], partitions=[partition]
         )
 
-    async def get(self, front: str, request: kv_pb2.GetRequest, _deadline) -> kv_pb2.GetResponse:
-        if (front, request.key) == ("direct", b"wait"):
+    async def get(self, interface: str, request: kv_pb2.GetRequest, _deadline) -> kv_pb2.GetResponse:
+        if (interface, request.key) == ("direct", b"wait"):
             self.waiting += 1
             try:
                 await asyncio.Event().wait()
             finally:
                 self.waiting -= 1
-        return kv_pb2.GetResponse(value=front.encode() * (MIB // 2 if request.key == b"large" else 1))
+        return kv_pb2.GetResponse(value=interface.encode() * (MIB // 2 if request.key == b"large" else 1))
 
-    async def set(self, front: str, request: kv_pb2.SetRequest, deadline) -> kv_pb2.SetResponse:
-        self.sets.append((front, request))
+    async def set(self, interface: str, request: kv_pb2.SetRequest, deadline) -> kv_pb2.SetResponse:
+        self.sets.append((interface, request))
         if request.key == b"slow":  # after its attempt timeout, a waiting client checks the leaders every second
             earlier = self.topologies
             await until(lambda: self.topologies >= earlier + 2 or len(self.sets) > 1)
-        await self.get(front, request, deadline)
+        await self.get(interface, request, deadline)
         return kv_pb2.SetResponse(version=1)
 
-    async def batch(self, front: str, request: kv_pb2.BatchRequest, deadline) -> kv_pb2.BatchResponse:
+    async def batch(self, interface: str, request: kv_pb2.BatchRequest, deadline) -> kv_pb2.BatchResponse:
         kinds = [(each.WhichOneof("kind"), each) for each in request.operations]
-        results = [{kind: await getattr(self, kind)(front, getattr(each, kind), deadline)} for kind, each in kinds]
+        results = [{kind: await getattr(self, kind)(interface, getattr(each, kind), deadline)} for kind, each in kinds]
         return kv_pb2.BatchResponse(results=results)
 
 
@@ -137,7 +137,7 @@ async def test_calls_move_to_the_direct_connection(node: Node, connect) -> None:
         assert (await client.get("large")).value == b"direct" * (MIB // 2)
         await client.set("k", "v")
         await client.set("k", bytes(MIB))
-        assert [front for front, _ in node.sets] == ["direct", "grpc"]
+        assert [interface for interface, _ in node.sets] == ["direct", "grpc"]
     await until(lambda: not node.direct.counters.direct_connections)
 
 
@@ -195,13 +195,13 @@ async def test_a_mutation_on_a_lost_connection_is_repeated(node: Node, connect) 
         await until_direct(client)
         setting = asyncio.ensure_future(client.set("wait", "v"))
         await until(lambda: node.waiting)
-        node.served.front.is_accepting = False  # a late retry would find a new connection
-        for connection in list(node.served.front._connections):
+        node.served.interface.is_accepting = False  # a late retry would find a new connection
+        for connection in list(node.served.interface._connections):
             connection.abort()
         assert await setting == 1
-        (first_front, first), (second_front, second) = node.sets
-        assert (first_front, second_front, first) == ("direct", "grpc", second)
-        node.served.front.is_accepting = True
+        (first_interface, first), (second_interface, second) = node.sets
+        assert (first_interface, second_interface, first) == ("direct", "grpc", second)
+        node.served.interface.is_accepting = True
         await until_direct(client)
 
 
@@ -246,14 +246,14 @@ async def test_a_silent_connection_is_noticed(node: Node, connect, config: Clien
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("front", ["direct", "grpc"])
-async def test_a_slow_node_gets_a_request_once(node: Node, connect, front: str) -> None:
+@pytest.mark.parametrize("interface", ["direct", "grpc"])
+async def test_a_slow_node_gets_a_request_once(node: Node, connect, interface: str) -> None:
     """It takes longer than the default attempt timeout, but answers pings."""
-    async with connect(ClientConfig(direct=front == "direct")) as client:
-        if front == "direct":
+    async with connect(ClientConfig(direct=interface == "direct")) as client:
+        if interface == "direct":
             await until_direct(client)
         await client.set("slow", "v")
-    assert [served_by for served_by, _ in node.sets] == [front]
+    assert [served_by for served_by, _ in node.sets] == [interface]
 
 
 @pytest.mark.long
@@ -309,9 +309,9 @@ async def test_a_node_that_has_left_gets_no_request(node: Node, connect) -> None
     """Its connections have closed while they were idle, so nothing is in doubt."""
     async with connect() as client:
         await until_direct(client)
-        await node.served.front.stop(60)
+        await node.served.interface.stop(60)
         await client.set("k", "v")
-        assert [front for front, _ in node.sets] == ["grpc"]
+        assert [interface for interface, _ in node.sets] == ["grpc"]
 
 
 @pytest.mark.long

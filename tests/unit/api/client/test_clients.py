@@ -13,7 +13,7 @@ from typing import Any, cast
 import pytest
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.fake_store import request_of
-from support.fronts import meet_leaders
+from support.interfaces import meet_leaders
 
 from ringhold import (
     AsyncClient,

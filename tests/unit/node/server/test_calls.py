@@ -6,7 +6,7 @@ from typing import cast
 
 import pytest
 from aiohttp import web
-from support.call_server import CLUSTER_ID, FRONTS, SERVICE, Front, call_server, dispatcher_of, plain_caller
+from support.call_server import CLUSTER_ID, INTERFACES, SERVICE, Interface, call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
 from ringhold.api.errors import (
@@ -44,8 +44,8 @@ class StoppedClock:
 REQUEST = kv_pb2.GetRequest(key=b"k").SerializeToString()
 
 
-@pytest.fixture(params=FRONTS)
-def front(request: pytest.FixtureRequest) -> Front:
+@pytest.fixture(params=INTERFACES)
+def interface(request: pytest.FixtureRequest) -> Interface:
     return request.param
 
 
@@ -53,21 +53,21 @@ async def echo(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetRespons
     return kv_pb2.GetResponse(value=request.key)
 
 
-async def test_successful_request(front: Front) -> None:
+async def test_successful_request(interface: Interface) -> None:
     """The response is unchanged, and the metrics count it as OK."""
-    async with call_server(echo, implementation=front) as served:
+    async with call_server(echo, implementation=interface) as served:
         assert kv_pb2.GetResponse.FromString(await served.call(REQUEST)).value == b"k"
         assert served.calls.counters.finished == {("test.KV/Get", "OK"): 1}
         assert served.calls.counters.in_flight == 0
 
 
-async def test_error_reaches_the_client(front: Front) -> None:
+async def test_error_reaches_the_client(interface: Interface) -> None:
     """The client receives reason, message and details, and the node continues."""
 
     async def missing(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         raise KeyNotFound("KEY_NOT_FOUND", "there is no record under this key", {"partition": "7"})
 
-    async with call_server(missing, implementation=front) as served:
+    async with call_server(missing, implementation=interface) as served:
         with pytest.raises(KeyNotFound, match="no record") as caught:
             await served.call(REQUEST)
         assert caught.value.details == {"partition": "7"}
@@ -76,13 +76,13 @@ async def test_error_reaches_the_client(front: Front) -> None:
 
 
 @pytest.mark.parametrize("error", [ZeroDivisionError("a bug"), EngineFailed("the disk")])
-async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception, front: Front) -> None:
+async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception, interface: Interface) -> None:
     """P11: all others are reported with the name of the method. The client can't know what was applied."""
 
     async def broken(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         raise error
 
-    async with call_server(broken, implementation=front) as served:
+    async with call_server(broken, implementation=interface) as served:
         with pytest.raises(InDoubt, match="its log has the error"):
             await served.call(REQUEST)
         is_fatal = isinstance(error, EngineFailed)
@@ -91,20 +91,20 @@ async def test_only_fatal_errors_of_a_request_stop_the_node(error: Exception, fr
         assert served.calls.counters.in_flight == 0
 
 
-async def test_node_that_is_not_ready_rejects_requests(front: Front) -> None:
+async def test_node_that_is_not_ready_rejects_requests(interface: Interface) -> None:
     """It does not parse the message. Nothing is applied, so the client can use another node."""
 
     def not_ready() -> None:
         raise Unavailable("NOT_READY", "this node does not serve yet: it waits for b")
 
-    async with call_server(echo, check_ready=not_ready, implementation=front) as served:
+    async with call_server(echo, check_ready=not_ready, implementation=interface) as served:
         with pytest.raises(Unavailable, match="waits for b"):
             await served.call(b"\xff\xff")
 
 
-async def test_malformed_and_large_messages_are_rejected(front: Front) -> None:
+async def test_malformed_and_large_messages_are_rejected(interface: Interface) -> None:
     """P9: the client receives a reason instead of a bare status."""
-    async with call_server(echo, Limits(message_bytes_max=1_000), implementation=front) as served:
+    async with call_server(echo, Limits(message_bytes_max=1_000), implementation=interface) as served:
         for encoded, reason in ((b"\xff\xff\xff", "MESSAGE_MALFORMED"), (bytes(1_001), "MESSAGE_TOO_LARGE")):
             with pytest.raises(InvalidRequest) as caught:
                 await served.call(encoded)
@@ -112,9 +112,9 @@ async def test_malformed_and_large_messages_are_rejected(front: Front) -> None:
         assert served.failures == []
 
 
-async def test_requests_for_another_cluster_are_refused(front: Front) -> None:
+async def test_requests_for_another_cluster_are_refused(interface: Interface) -> None:
     """P10: the handler does not run. A caller that names no cluster is served."""
-    async with call_server(echo, implementation=front) as served:
+    async with call_server(echo, implementation=interface) as served:
         await served.call(REQUEST, headers=((CLUSTER_ID_KEY, CLUSTER_ID),))
         await served.call(REQUEST)
         with pytest.raises(ClusterMismatch) as caught:
@@ -123,7 +123,7 @@ async def test_requests_for_another_cluster_are_refused(front: Front) -> None:
         assert served.calls.counters.finished[f"{SERVICE}/Get", "CLUSTER_MISMATCH"] == 1
 
 
-async def test_requests_over_the_limit_are_rejected(front: Front) -> None:
+async def test_requests_over_the_limit_are_rejected(interface: Interface) -> None:
     """P8: they do not wait. Every request that ends makes room, also if it fails."""
     gate = asyncio.Event()
 
@@ -131,7 +131,7 @@ async def test_requests_over_the_limit_are_rejected(front: Front) -> None:
         await gate.wait()
         return kv_pb2.GetResponse()
 
-    async with call_server(slow, Limits(requests_in_flight_max=2), implementation=front) as served:
+    async with call_server(slow, Limits(requests_in_flight_max=2), implementation=interface) as served:
         counters = served.calls.counters
 
         async def full() -> bool:
@@ -153,7 +153,7 @@ async def test_requests_over_the_limit_are_rejected(front: Front) -> None:
         assert served.failures == []
 
 
-async def test_a_storm_of_cancellations_leaves_nothing_behind(front: Front) -> None:
+async def test_a_storm_of_cancellations_leaves_nothing_behind(interface: Interface) -> None:
     """Calls are cancelled before, while and after their handlers begin, and the connection stays usable."""
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
@@ -172,7 +172,7 @@ async def test_a_storm_of_cancellations_leaves_nothing_behind(front: Front) -> N
     async def is_empty() -> bool:
         return served.calls.counters.in_flight == 0
 
-    async with call_server(answer, implementation=front) as served:
+    async with call_server(answer, implementation=interface) as served:
         for _ in range(3):
             await served.call(REQUEST)
             await asyncio.gather(*map(cancel_one, range(70)))
@@ -181,7 +181,7 @@ async def test_a_storm_of_cancellations_leaves_nothing_behind(front: Front) -> N
         assert served.failures == served.request_errors == []
 
 
-async def test_the_timeout_of_a_call_reaches_its_handler(front: Front) -> None:
+async def test_the_timeout_of_a_call_reaches_its_handler(interface: Interface) -> None:
     """It replaces the default of 10 s."""
     clock, deadlines = BootClock(), []
 
@@ -189,7 +189,7 @@ async def test_the_timeout_of_a_call_reaches_its_handler(front: Front) -> None:
         deadlines.append(deadline)
         return kv_pb2.GetResponse()
 
-    async with call_server(answer, implementation=front) as served:
+    async with call_server(answer, implementation=interface) as served:
         sent_at = clock.now()
         await served.call(REQUEST, 40.0)
         assert sent_at + 39 < deadlines[0] < clock.now() + 41  # gRPC rounds timeouts

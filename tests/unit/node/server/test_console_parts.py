@@ -165,12 +165,12 @@ async def test_without_users_it_checks_names_and_certificates_and_edits() -> Non
     """A public name may be one that an attacker points at the node. No request keeps a part of the limits."""
     async with rest_node() as node:
         strict = ConsoleOnDemand(console_context(node.calls, "", needs_certificate=True), node.api.handle)
-        front = ConsoleOnDemand(console_context(node.calls, ""), node.api.handle)
+        interface = ConsoleOnDemand(console_context(node.calls, ""), node.api.handle)
         listener = socket.create_server(("127.0.0.1", 0))
         node.port = listener.getsockname()[1]
 
         def handle(request: web.BaseRequest):
-            return (strict if "Strict" in request.headers else front).handle(request)
+            return (strict if "Strict" in request.headers else interface).handle(request)
 
         async with serving_http(web.Application(), handle, [listener], None):
             for header in ("Host: rebound.example.com", "Strict: 1"):

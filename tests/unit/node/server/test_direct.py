@@ -1,4 +1,4 @@
-"""The node's end of direct connections. test_calls.py and test_overloaded_calls.py have what all fronts share."""
+"""The node's end of direct connections. test_calls.py and test_overloaded_calls.py have what all interfaces share."""
 
 import asyncio
 from contextlib import closing
@@ -154,7 +154,7 @@ async def test_a_client_that_does_not_read_is_not_read() -> None:
     """Its requests wait in the sockets, and are served when it reads again."""
     answers, count = Answers(), 3_000
     async with direct_server(answers.calls) as served, RawDirect.connected(served.port) as raw:
-        (served_connection,) = served.front._connections
+        (served_connection,) = served.interface._connections
         served_connection.pause_writing()
         writing = asyncio.create_task(raw.write(b"".join(request_frame(n + 1, 0, get(b"100")) for n in range(count))))
         await until(lambda: served_connection._outbox.small_bytes >= connection.UNSENT_BYTES_MAX)
@@ -177,7 +177,7 @@ async def test_unfinished_frames_share_a_limit() -> None:
 async def test_connections_have_time_limits(state: str) -> None:
     """One that is stalled is closed. One that is idle or old gets a goodbye."""
     async with direct_server(Answers().calls) as served, RawDirect.connected(served.port) as raw:
-        (checked,), now = served.front._connections, asyncio.get_running_loop().time()
+        (checked,), now = served.interface._connections, asyncio.get_running_loop().time()
         if state == "unfinished":
             await raw.write(b"\0")
             await until(lambda: checked._reader.unread_bytes)
@@ -197,7 +197,7 @@ async def test_a_node_that_stops_completes_what_it_has_accepted() -> None:
     async with direct_server(answers.calls) as served, RawDirect.connected(served.port) as raw:
         await raw.write(request_frame(1, 0, get(b"wait")))
         await until(lambda: answers.keys)
-        stopping = asyncio.create_task(served.front.stop(60))
+        stopping = asyncio.create_task(served.interface.stop(60))
         assert (await raw.next_frame())[:2] == (1, frames.GOODBYE)
         await raw.write(request_frame(2, 0, get(b"1")))
         await asyncio.sleep(0)
@@ -223,7 +223,7 @@ async def test_the_port_still_serves_http(is_accepting: bool) -> None:
 
 
 async def test_a_connection_without_a_request_ends_with_the_server(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It belongs neither to aiohttp nor to the direct front yet."""
+    """It belongs neither to aiohttp nor to the direct interface yet."""
     monkeypatch.setattr("ringhold.node.server.http_connections.FIRST_REQUEST_S_MAX", 600)
     async with direct_server(Answers().calls) as served:
         reader, writer = await asyncio.open_connection("127.0.0.1", served.port)

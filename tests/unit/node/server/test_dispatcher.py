@@ -45,7 +45,7 @@ class Node:
 
 
 async def test_a_credential_is_read_once():
-    """While the rules stay. A request that a front has parsed is passed as it is, and so is its response."""
+    """While the rules stay. A request that an interface has parsed is passed as it is, and so is its response."""
     node, caller = Node(), plain_caller("t")
     node.calls.admit(SET, caller)
     caller.headers = ()

@@ -27,7 +27,7 @@ def test_the_largest_valid_definition_is_audited_whole() -> None:
     assert audited_text(indexes_pb2.CreateIndexRequest(definition=definition)).endswith('d:datetime" }')
 
 
-def test_no_front_echoes_a_long_input() -> None:
+def test_no_interface_echoes_a_long_input() -> None:
     """The direct connection shortens as gRPC does."""
     error = InvalidRequest(Reason.ARGUMENT_INVALID, f"{'x' * MIB} is no field")
     for message in (problem_json(error).detail, to_operation_error(error).message, to_grpc_status(error).details):

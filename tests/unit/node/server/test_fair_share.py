@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 import pytest
-from support.call_server import FRONTS, SERVICE, CallServer, Front, call_server
+from support.call_server import INTERFACES, SERVICE, CallServer, Interface, call_server
 from support.direct import RawDirect, request_frame
 from support.polling import poll_until
 from support.raw_http2 import UnreadingClient
@@ -30,9 +30,9 @@ async def wait_for_overload(served: CallServer, in_flight: int) -> None:
 
 
 @asynccontextmanager
-async def greedy_caller(served: CallServer, front: Front, requests: int) -> AsyncIterator[None]:
+async def greedy_caller(served: CallServer, interface: Interface, requests: int) -> AsyncIterator[None]:
     """It sends requests from another address, and reads no answer."""
-    if front == "direct":
+    if interface == "direct":
         async with RawDirect.connected(int(served.address.rpartition(":")[2]), GREEDY) as raw:
             method = raw.hello.methods.index(f"{SERVICE}/Get")
             await raw.write(b"".join(request_frame(number + 1, method, REQUEST, 60) for number in range(requests)))
@@ -43,8 +43,8 @@ async def greedy_caller(served: CallServer, front: Front, requests: int) -> Asyn
             yield
 
 
-@pytest.mark.parametrize("front", FRONTS)
-async def test_other_callers_are_served_while_one_is_refused(front: Front) -> None:
+@pytest.mark.parametrize("interface", INTERFACES)
+async def test_other_callers_are_served_while_one_is_refused(interface: Interface) -> None:
     """A caller alone can use the whole limit, but not the reserve."""
     gate = asyncio.Event()
 
@@ -53,23 +53,23 @@ async def test_other_callers_are_served_while_one_is_refused(front: Front) -> No
             await gate.wait()
         return kv_pb2.GetResponse()
 
-    async with call_server(answer, Limits(requests_in_flight_max=40), implementation=front) as served:
-        async with greedy_caller(served, front, 200):
+    async with call_server(answer, Limits(requests_in_flight_max=40), implementation=interface) as served:
+        async with greedy_caller(served, interface, 200):
             await wait_for_overload(served, in_flight=40)
             for _ in range(10):
                 await served.call(kv_pb2.GetRequest(key=b"other").SerializeToString())
         gate.set()
 
 
-@pytest.mark.parametrize("front", FRONTS)
-async def test_unread_answers_do_not_keep_out_others(front: Front) -> None:
+@pytest.mark.parametrize("interface", INTERFACES)
+async def test_unread_answers_do_not_keep_out_others(interface: Interface) -> None:
     """They count as requests in flight of the caller that does not read them."""
 
     async def answer(request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:
         return kv_pb2.GetResponse(value=bytes(8 * KIB))
 
     limits = Limits(requests_in_flight_max=40)
-    async with call_server(answer, limits, implementation=front) as served, greedy_caller(served, front, 200):
+    async with call_server(answer, limits, implementation=interface) as served, greedy_caller(served, interface, 200):
         await wait_for_overload(served, in_flight=40)
         for _ in range(10):
             await served.call(REQUEST)

@@ -1,4 +1,4 @@
-"""All fronts pass the lanes of the admission, and operators get through when all else is refused (P13)."""
+"""All interfaces pass the lanes of the admission, and operators get through when all else is refused (P13)."""
 
 import asyncio
 import gc
@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
-from support.call_server import FRONTS, CallServer, Front, dispatcher_of, serving
+from support.call_server import INTERFACES, CallServer, Interface, dispatcher_of, serving
 from support.polling import poll_until
 from support.rest import rest_node
 from support.virtual_time import end_tasks
@@ -38,7 +38,7 @@ def stop_lane(lane: Lane, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def node_behind(
-    front: Front, limits: Limits, served: list[bytes]
+    interface: Interface, limits: Limits, served: list[bytes]
 ) -> AsyncIterator[tuple[Dispatcher, CallServer]]:
     """Set and Status note the keys of their requests."""
 
@@ -48,7 +48,7 @@ async def node_behind(
 
     status = replace(METHODS[f"{CLUSTER}/Status"], request_type=kv_pb2.SetRequest)
     calls = dispatcher_of({METHODS[f"{KV}/Set"]: answer, status: answer}, limits=limits)
-    async with serving(calls, limits, front) as (channel, address):
+    async with serving(calls, limits, interface) as (channel, address):
         yield calls, CallServer(calls, [], [], channel, address)
 
 
@@ -56,11 +56,11 @@ def start_call(channel: CallServer, method: str, key: bytes) -> asyncio.Task[byt
     return asyncio.create_task(channel.call(kv_pb2.SetRequest(key=key).SerializeToString(), TIMEOUT_S, method))
 
 
-@pytest.mark.parametrize("front", FRONTS)
-async def test_status_is_served_while_writes_are_refused(front: Front, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("interface", INTERFACES)
+async def test_status_is_served_while_writes_are_refused(interface: Interface, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even for the caller that has used up the limit. A write whose client has gone meanwhile never runs."""
     served: list[bytes] = []
-    async with node_behind(front, Limits(requests_in_flight_max=16), served) as (calls, channel):
+    async with node_behind(interface, Limits(requests_in_flight_max=16), served) as (calls, channel):
         lane = calls.admission.lanes["writes"]
         stop_lane(lane, monkeypatch)
         gone, *waiting = (start_call(channel, f"{KV}/Set", b"%d" % number) for number in range(16))

@@ -51,7 +51,7 @@ async def listening(port, tls):
     """Yields the address of a port that needs client certificates, and the function that stops its server."""
     if port == "http":
         async with direct_server(dispatcher_of({}), context=tls.server_context, needs_certificate=True) as served:
-            yield ("127.0.0.1", served.port), served.front.stop
+            yield ("127.0.0.1", served.port), served.interface.stop
         return
     server = make_http2_server()
     add_service(server, unary={"Large": large})

@@ -1,4 +1,4 @@
-"""Stubs and clients that reach a running node through one of its fronts, so that a test can run over each."""
+"""Stubs and clients that reach a running node through one of its interfaces, so that a test can run over each."""
 
 import socket
 from collections.abc import Callable, Iterator, Sequence
@@ -20,7 +20,7 @@ from .direct import request_frame
 from .nodes import NodeProcess, wait_until
 from .polling import poll_until
 
-NodeFront = Literal["grpc", "direct"]
+NodeInterface = Literal["grpc", "direct"]
 
 
 class DirectError(grpc.RpcError):
@@ -78,11 +78,11 @@ class DirectChannel:
 
 
 @contextmanager
-def channel_over(front: NodeFront, node: NodeProcess) -> Iterator[Any]:
+def channel_over(interface: NodeInterface, node: NodeProcess) -> Iterator[Any]:
     """A channel for generated stubs, without limits of its own."""
     options = (("grpc.max_send_message_length", -1), ("grpc.max_receive_message_length", -1))
     with grpc.insecure_channel(node.grpc, options=options) as channel:
-        if front == "grpc":
+        if interface == "grpc":
             yield channel
             return
         with socket.create_connection(parse_address(node.http), timeout=60) as connected:
@@ -99,10 +99,10 @@ async def meet_leaders(client: AsyncClient) -> None:
     await poll_until(has_probed)
 
 
-def client_over(front: NodeFront, node: NodeProcess, **given: Any) -> Client:
+def client_over(interface: NodeInterface, node: NodeProcess, **given: Any) -> Client:
     """A client that uses only gRPC, or has its direct connections already. Otherwise its first calls would use gRPC."""
-    client = Client([node.grpc], config=ClientConfig(direct=front == "direct"), **given)
-    if front == "direct":
+    client = Client([node.grpc], config=ClientConfig(direct=interface == "direct"), **given)
+    if interface == "direct":
         pool = client._sender.connections._direct
 
         def is_connected(address: str) -> bool:

@@ -1,4 +1,4 @@
-"""The calls that take paths and operands, through each front. Operands are given as a Python program has them.
+"""The calls that take paths and operands, through each interface. Operands are given as a Python program has them.
 
 `patch` returns whether it has succeeded. `query` returns the values, cut to one path, and needs an index for an order.
 """
