@@ -41,7 +41,7 @@ def required_permissions(check: Check) -> list[str]:
     captured = getclosurevars(check).nonlocals
     if "check" in captured:
         return required_permissions(captured["check"])
-    return list(captured["rights"]) if "rights" in captured else [captured["right"]]
+    return list(captured["needed"]) if "needed" in captured else [captured["permission"]]
 
 
 def permission_text(method: AccessPolicy) -> str:
