@@ -13,3 +13,5 @@ BULK_CLAIMS_LEVEL = 9
 """A unique index is built in two passes: its entries first, and then their claims in bulk."""
 PURGE_LEVEL = 9
 """Every node answers the requests of a purge, and replicas apply its command."""
+ASSUMED_INDEXES_LEVEL = 9
+"""Every node refuses a query whose filter assumes an index that has been dropped."""

@@ -5,7 +5,7 @@ Clients and views use the source for stored records, which is here. Collections 
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
@@ -73,6 +73,11 @@ class QuerySource(ABC):
             self.selects_all = selects_all
             for request in (self.request, self.pages.request):
                 request.criteria.allow_scan = self.allows_scan or selects_all
+
+    def assume_indexes(self, ids: Sequence[int]) -> None:
+        """Makes an unread source fail with INDEX_NEEDED once one of these indexes has been dropped."""
+        for request in (self.request, self.pages.request):
+            request.criteria.assumed_indexes[:] = ids
 
     def for_patching(self) -> Self:
         """Makes an unread source return its results as they are stored, and scan only with `allow_scan`."""
@@ -217,6 +222,10 @@ class StoredSource(QuerySource):
         self.allows_scan = criteria.allow_scan
         self.set_selects_all(criteria.filter in ("", "{}"))
         pages.begin(page_token)
+
+    def assume_indexes(self, ids: Sequence[int]) -> None:
+        super().assume_indexes(ids)
+        self._criteria.assumed_indexes[:] = ids
 
     def for_view(
         self,

@@ -1,6 +1,7 @@
 """The query of a shard uses an index that begins with the shard key, wherever that can lose no record."""
 
 import json
+from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
@@ -8,10 +9,13 @@ from uuid import UUID
 
 import pydantic
 import pytest
-from model.cluster import client_of
+from model.cluster import ModelCluster, client_of, replaced
+from model.worlds import World
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest
+from ringhold.node.requests.query.planning.criteria_planning import check_criteria
+from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
 pytestmark = pytest.mark.long
 
@@ -121,3 +125,96 @@ async def test_a_field_that_the_model_changes_does_not_bound_the_index():
         await readings.ensure_indexes()
         await client.set("r/{d1}/0", '{"device": "d1", "at": -5}')
         assert await keys_of(readings.shard("d1").query({"at": {"$gt": 0}})) == [0]
+
+
+class Counted(pydantic.BaseModel):
+    device: int
+    at: int
+    seen: int = 0
+
+
+class IndexedCounted(Counted):
+    __indexes__ = BY_DEVICE
+
+
+async def counted(query):
+    return len(await keys_of(query))
+
+
+EARLY = {"at": {"$lt": 3}}
+CALLS = {
+    "query": lambda shard: counted(shard.query(EARLY)),
+    "sorted": lambda shard: counted(shard.query(EARLY, order_by="seen")),
+    "count": lambda shard: shard.query(EARLY).count(),
+    "aggregate": lambda shard: total_of(shard.aggregate({}, filter=EARLY)),
+    "delete": lambda shard: shard.query(EARLY).delete(),
+    "patch": lambda shard: shard.patch_matches(EARLY, {"seen": 1}),
+    "transaction": lambda shard: shard.transaction(lambda txn: counted(txn.query(EARLY))),
+}
+
+
+async def total_of(aggregate):
+    return (await aggregate).total.count
+
+
+@asynccontextmanager
+async def two_clients(level):
+    """Nodes below level 9 may be of a release that ignores `assumed_indexes`, so these don't get that field."""
+    cluster = ModelCluster(World(0, 2, has_slow_disks=False, limits={}, constants={}, client={}))
+    with cluster.installed(), replaced("FEATURE_LEVEL", level, "simulation.world.machines"), ExitStack() as stack:
+        if level < ASSUMED_INDEXES_LEVEL:
+            stack.enter_context(replaced("check_criteria", without_assumed_indexes, "ringhold.node.requests."))
+        await cluster.start()
+        async with cluster.client() as client, cluster.client() as other:
+            yield client, other, cluster.served
+    assert not cluster.failures, cluster.failures
+
+
+def without_assumed_indexes(criteria, limits):
+    criteria.ClearField("assumed_indexes")
+    return check_criteria(criteria, limits)
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@pytest.mark.parametrize(
+    ("model", "fields", "unusual"),
+    [
+        (IndexedCounted, None, {"device": True, "at": 1}),
+        (IndexedCounted, None, {"device": 1, "at": True}),
+        (Counted, ["at:number"], {"device": 1, "at": True}),
+    ],
+    ids=["shard key", "bound", "undeclared index"],
+)
+@virtual_time
+async def test_an_index_that_another_client_drops_loses_no_record(level, model, fields, unusual):
+    """The client has just listed the index, which until then has refused the unusual value."""
+    latest = {"latest": lambda shard: counted(shard.query(order_by="-at", limit=3))}  # no sort accepts `"at": true`
+    async with two_clients(level) as (client, other, _):
+        for name, call in (CALLS if unusual["at"] is True else CALLS | latest).items():
+            readings = client.collection(model, prefix=f"{name}/", shard_key="device")
+            await readings.ensure_indexes()
+            if fields:
+                await client.create_index("by_device", prefix=f"{name}/", fields=fields)
+            shard = readings.shard(1)
+            await shard.set("0", model(device=1, at=0))
+            assert (await shard.query(EARLY).explain()).index == "by_device"
+            await other.drop_index("by_device")
+            await other.set(shard.key("1"), json.dumps(unusual))
+            assert (name, await call(shard)) == (name, 2)
+
+
+@virtual_time
+async def test_an_assumed_index_costs_no_listing_and_may_be_rebuilt_between_pages():
+    async with two_clients(9) as (client, other, served):
+        readings = client.collection(IndexedCounted, prefix="r/", shard_key="device")
+        await readings.ensure_indexes()
+        shard = readings.shard(1)
+        await shard.set_many((f"{at:02}", IndexedCounted(device=1, at=at)) for at in range(20))
+        query = shard.query(order_by="-at", page_size=1)
+        assert (await anext(query)).key == b"19"
+        listings = served["ringhold.v1.Indexes/ListDefinitions"]
+        assert (await shard.query(order_by="-at", limit=3).explain()).examined < 10
+        assert served["ringhold.v1.Indexes/ListDefinitions"] == listings > 0
+        for at in (18, 17, 16):
+            await other.rebuild_index("by_device")
+            assert int((await anext(query)).key) == at

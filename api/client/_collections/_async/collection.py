@@ -937,19 +937,17 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         options = {"allow_scan": allow_scan, "timeout": timeout}
         calls = AsyncPlannedCalls(client=self.client, indexes=self._indexes, options=options)
 
-        async def count(text: str) -> int:
-            return await calls.query(selection, text).count()
-
         async def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
             criteria = criteria_of(wanted.sent, selection.prefix, allow_scan=allow_scan)
+            criteria.assumed_indexes[:] = chosen.assumed_indexes
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = await aggregate_in_nodes(wanted, asked, fetch)
             if result is None or has_equal_groups(result):
                 records = calls.walk(chosen)
                 result = await aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
             for field, filters in asked.skipped_times(result):
-                if (text := wanted.among(filters)) is None or await count(text):
+                if (text := wanted.among(filters)) is None or await calls.query(chosen, text).count():
                     raise field.error(SKIPPED)
             return result
 
@@ -1078,6 +1076,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         async def run_pages(chosen: PlannedSelection) -> int:
             await check_readings(wanted, partial(calls.candidates, chosen))
             request.criteria.filter = chosen.criteria()["filter"]
+            request.criteria.assumed_indexes[:] = chosen.assumed_indexes
             return await AsyncMatchPatches(
                 client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
             ).run()

@@ -15,6 +15,7 @@ from ringhold.api.errors import (
     format_key,
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_str
+from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
 from ..._async.paging import index_listing
 from ..._async.sampler import AsyncSampler
@@ -182,15 +183,20 @@ class AsyncCollectionIndexes:
         return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
+        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails.
+
+        A listed index may have been dropped. So a translation assumes a cached one only if the nodes check that.
+        """
         recent = self._sender.recent_indexes
-        if now_s() >= recent.due_at_s:
+        cached = selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
+        is_safe = not cached.assumed_indexes or self._sender.core.routing.feature_level >= ASSUMED_INDEXES_LEVEL
+        if now_s() >= recent.due_at_s or not is_safe:
             if recent.indexes:  # the other calls go on with these meanwhile
                 recent.due_at_s = now_s() + LISTING_AGE_S_MAX
             timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return await self.with_present(selection, timeout_s)
-        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
+        return cached if is_safe else selection
 
     async def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
         """Returns the order's time fields, each with the zones of its indexes in which the clock skips times."""

@@ -300,7 +300,8 @@ class AsyncPlannedPages:
         self._indexes = indexes
         self._selection = selection
         self._timeout = timeout
-        self._filter: str | None = None  # the accepted filter
+        self._accepted: PlannedSelection | None = None  # the translation whose filter the nodes have accepted
+        self._filter = ""  # that filter
         self._is_unconverted = False  # whether the accepted order is the fallback of `_in_order`
 
     async def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
@@ -312,9 +313,10 @@ class AsyncPlannedPages:
             page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
             return accept(page, *merged)
 
-        async def with_filter(text: str) -> Any:
+        async def with_filter(chosen: PlannedSelection) -> Any:
             sent = copy_message(request)  # the client's page tokens belong to the original
-            sent.criteria.filter = text
+            sent.criteria.filter = text = self._filter if chosen is self._accepted else filter_of(chosen)
+            sent.criteria.assumed_indexes[:] = chosen.assumed_indexes
             if sent.order_by:
                 sent.sort_fields[:] = selection.order.sort_fields
             try:
@@ -323,15 +325,16 @@ class AsyncPlannedPages:
                 if error.reason != Reason.RECORD_NOT_SORTABLE:
                     raise
                 raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
-            self._filter = text
+            self._accepted, self._filter = chosen, text
             return page
 
         def filter_of(chosen: PlannedSelection) -> str:
             return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
 
-        if self._filter is not None:
-            return await with_filter(self._filter)
-        return await run_planned(self._indexes, selection, lambda it: with_filter(filter_of(it)), self._timeout)
+        if self._accepted is not None and not self._accepted.assumed_indexes:
+            return await with_filter(self._accepted)
+        # After a rebuild of an assumed index, the same filter is accepted with the new id.
+        return await run_planned(self._indexes, selection, with_filter, self._timeout, first=self._accepted)
 
     async def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         """Sends the request. If its order is refused, tries an index that has the fields without their conversions."""
@@ -375,7 +378,9 @@ class AsyncPlannedCalls:
     def query(self, selection: PlannedSelection, stored_filter: Any) -> AsyncQuery[Record]:
         """Returns an unordered query for the records under the selection's prefix that match `stored_filter`."""
         text = selection.with_order(stored_filter)
-        return stored_query(self._client, filter=text, prefix=selection.prefix, **self._options)
+        results = stored_query(self._client, filter=text, prefix=selection.prefix, **self._options)
+        source_of(results).assume_indexes(selection.assumed_indexes)
+        return results
 
     def candidates(self, chosen: PlannedSelection) -> AsyncQuery[Record]:
         return self.query(chosen, chosen.filter.sent)
@@ -384,6 +389,7 @@ class AsyncPlannedCalls:
         """Returns pages with each candidate once, even if it moves in its index."""
         allow_scan = self._options.get("allow_scan", False)
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=allow_scan)
+        criteria.assumed_indexes[:] = chosen.assumed_indexes
         request = QueryRequest(criteria=criteria, limit=1)
         if (consistency := self._options.get("consistency", "linearizable")) == "stale":
             request.consistency = CONSISTENCY_STALE
@@ -400,7 +406,7 @@ class AsyncPlannedCalls:
                 if total is not None:
                     return total
             candidates = partial(self.walk, chosen)
-            return await count_tested(chosen.filter, lambda text: self.query(selection, text).count(), candidates)
+            return await count_tested(chosen.filter, lambda text: self.query(chosen, text).count(), candidates)
 
         return await run_planned(self._indexes, selection, count, self._timeout)
 
@@ -426,25 +432,26 @@ async def run_planned(
     timeout: Duration | None,
     *,
     writes: bool = False,
+    first: PlannedSelection | None = None,
 ) -> Result:
     """Runs `call` with one translation of the selection after another, until the nodes accept one.
 
-    The first suits the recently listed indexes. Those may have changed, so the next suits a new listing. A rejected
-    page token may belong to the model's own indexes, which come third.
+    Unless the `first` is given, it suits the recently listed indexes. Those may have changed, so the next suits a new
+    listing. A rejected page token may belong to the model's own indexes, which come third.
     """
     await indexes.before_query(timeout, writes=writes)
-    chosen = await indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection
-    refused: set[str | None] = set()
+    chosen = first or (await indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection)
+    refused: set[tuple[str | None, tuple[int, ...]]] = set()
     while True:
         try:
             return await call(chosen)
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise
-            refused.add(chosen.filter.sent)
+            refused.add((chosen.filter.sent, chosen.assumed_indexes))
             others = [await indexes.with_present(selection, timeout)] if selection.depends_on_indexes else []
             others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
-            if not (others := [each for each in others if each.filter.sent not in refused]):
+            if not (others := [each for each in others if (each.filter.sent, each.assumed_indexes) not in refused]):
                 raise _with_advice(error, selection) from None
             chosen = others[0]
 

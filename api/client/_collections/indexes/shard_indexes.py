@@ -6,7 +6,8 @@ one, so the added condition must lose no record that the shard would otherwise r
 
 * It has no doubts (queries/selections.py), as a plain string has none.
 * Its only doubt is a value in an unusual form, such as a date that is stored as a number, and a ready index converts
-  the field. That index has refused every such record.
+  the field. That index has refused every such record. Another client may drop it, so the query *assumes* it
+  (`Criteria.assumed_indexes`).
 
 The same rule decides which conditions of the application can bound the range that is read from the index.
 """
@@ -39,20 +40,25 @@ def may_be_certain(field: FieldDescriptor) -> bool:
     return field.usual_values is not None and not field.with_unknown_default()
 
 
-def certain_paths(keys: ShardedKeys, paths: Collection[str], listed: Sequence[DeclaredIndex]) -> set[str]:
-    """Those of the paths that are certain, given the indexes of the cluster. Empty unless one has the shard key."""
+def certain_paths(keys: ShardedKeys, paths: Collection[str], listed: Sequence[DeclaredIndex]) -> dict[str, int]:
+    """Those of the paths that are certain, given the indexes of the cluster. Empty unless one has the shard key.
+
+    Each has the id of the index that makes it certain, or 0 if it needs none.
+    """
     ready = [it for it in listed if it.state is DeclaredIndexState.READY and keys.prefix.startswith(it.prefix)]
     indexed = [(field, index) for index in ready for field in definition_of(index).fields]
     shard_key = _as_indexed(keys.model, descriptor_of(keys.model, keys.shard_key.path))
     if all(field.path != shard_key.path for field, _ in indexed):
-        return set()
-    converted = {by_name(str(field)) for field, index in indexed if field.is_typed and not index.filter}
+        return {}
+    converted = {by_name(str(field)): index.id for field, index in indexed if field.is_typed and not index.filter}
     fields = [descriptor_of(keys.model, each) for each in paths if not each.endswith(CASELESS)]
-    return {
-        field.path
-        for field in filter(may_be_certain, fields)
-        if field.doubts() == [] or by_name(str(_as_indexed(keys.model, field))) in converted
-    }
+    certain = {}
+    for field in filter(may_be_certain, fields):
+        if field.doubts() == []:
+            certain[field.path] = 0
+        elif index_id := converted.get(by_name(str(_as_indexed(keys.model, field)))):
+            certain[field.path] = index_id
+    return certain
 
 
 def _as_indexed(model: type, field: FieldDescriptor) -> IndexField:

@@ -426,14 +426,14 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
 
 
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
-    """Yields the fields and filters of each index whose first field is `narrowed`."""
+    """Yields the fields and filters of each declared index whose first field is `narrowed`, and of the `undeclared`."""
     for declared in getattr(model, "__indexes__", ()):
         if without_sign(declared.fields[0]).removesuffix(CASELESS) in narrowed:
             fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
             yield IndexedPaths(fields, [stored_filter(model, declared.filter)] if declared.filter else [])
     for index in undeclared:
-        if (fields := [each.path if each else "" for each in indexed_fields(model, index)])[0] in narrowed:
-            yield IndexedPaths(fields, [index.filter] if index.filter else [])
+        fields = [each.path if each else "" for each in indexed_fields(model, index)]
+        yield IndexedPaths(fields, [index.filter] if index.filter else [])
 
 
 class PlannedSelection:
@@ -442,6 +442,7 @@ class PlannedSelection:
     With one value for the shard key, the prefix is that of its shard. `undeclared` are the indexes that the cluster has
     on the records beside those of the model. Unless the call `may_scan`, an index also serves `$ne: None`.
     The indexes that the cluster has `listed` decide whether the call of a shard can add its shard key to the filter.
+    `assumed_indexes` has the ids of those without which the filter could miss a record.
     """
 
     def __init__(
@@ -471,7 +472,9 @@ class PlannedSelection:
         self._shard_paths = self._paths_with_shard_key(narrowed)
         certain = self._certain_paths(listed)
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
-        indexes = list(_indexed_paths(model, covering, narrowed))
+        serving = [each for each in covering if (first := indexed_fields(model, each)[0]) and first.path in narrowed]
+        self.assumed_indexes = tuple(sorted({*filter(None, certain.values()), *(each.id for each in serving)}))
+        indexes = list(_indexed_paths(model, serving, narrowed))
         self._indexed = {path for each in indexes for path in each.fields}
         further = self.order.condition
         texts = [text for each in indexes for text in each.filters]
@@ -507,13 +510,14 @@ class PlannedSelection:
         assert isinstance(self._keys, ShardedKeys)
         return {path for fields in declared_for_shard(self._keys, used) for path in fields}
 
-    def _certain_paths(self, listed: Sequence[DeclaredIndex] | None) -> set[str]:
-        """Those of the `_shard_paths` that are certain, or none if the shard key is not."""
+    def _certain_paths(self, listed: Sequence[DeclaredIndex] | None) -> dict[str, int]:
+        """The `certain_paths` of the `_shard_paths` that get a condition. Empty unless the shard key is certain."""
         if listed is None or not self._shard_paths:
-            return set()
+            return {}
         assert isinstance(self._keys, ShardedKeys)
-        certain = certain_paths(self._keys, self._shard_paths, listed)
-        return certain if self._keys.shard_key.path in certain else set()
+        shard_key = self._keys.shard_key.path
+        certain = certain_paths(self._keys, self._shard_paths & {shard_key, *narrowed_paths(self._given)}, listed)
+        return certain if shard_key in certain else {}
 
     def _narrow_by_shard_key(self) -> None:
         keys = self._keys

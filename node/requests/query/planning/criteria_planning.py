@@ -17,7 +17,7 @@ from ringhold.api.limits import Limits, too_large
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import Filter, parse_filter
-from ringhold.core.language.indexes.index_definitions import FIRST_RULES
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES
 from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import positions
@@ -72,6 +72,8 @@ SCAN = 0
 
 NEARBY_INDEXES_MAX = 64
 """The most indexes that are examined to explain why none serves a query."""
+
+ASSUMED_INDEX_DROPPED = "an index that the filter relies on has been dropped or changed: restart the query"
 
 
 class QueryPlan(NamedTuple):
@@ -207,6 +209,10 @@ class CriteriaPlanning:
     async def plan(self, catalog: KnownCatalog) -> QueryPlan:
         wanted = self._wanted
         self._version = catalog.version
+        assumed = wanted.criteria.assumed_indexes
+        if assumed and not catalog.ids.issuperset(assumed):
+            self._chosen = error_for(Reason.INDEX_NEEDED, ASSUMED_INDEX_DROPPED)
+            raise self._chosen
         shape = self._lookup_shape()
         if (lookup := catalog.lookups.get(shape)) is not None and lookup.user is wanted.user:
             return self._reuse(lookup, catalog)
@@ -220,7 +226,7 @@ class CriteriaPlanning:
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         # Leaders refuse the plan if their catalog has at least this version. 0 turns that check off.
-        planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
+        planned = self._plan(wanted, chosen, catalog, 0 if is_settled and not assumed else catalog.version + 1)
         if shape is not None and isinstance(chosen, IndexChoice):
             self._remember(shape, chosen, planned, catalog)
         return planned if sort is None else _with_sort(planned, sort)
@@ -559,6 +565,8 @@ def check_criteria(criteria: queries_pb2.Criteria, limits: Limits) -> Filter:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
     if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:
         raise invalid("a hash tag is the part of a key between its braces, without them")
+    if len(criteria.assumed_indexes) > DEFINITIONS_MAX:
+        raise invalid(f"a query assumes at most {DEFINITIONS_MAX} indexes")
     return parsed
 
 

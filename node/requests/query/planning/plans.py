@@ -123,6 +123,9 @@ class KnownCatalog:
         self.by_prefix = PrefixTable((each.definition.prefix, each) for each in self.lasting)
         self.failed = {each.entry.id: each for each in self.local.values() if each.state == FAILED}
         """The failed indexes by id. Only a later catalog version can repair them."""
+        entries = [each for each in sent.catalog.entries if not each.is_dropped]
+        self.ids = {each.id for each in entries} | {each.token_id for each in entries if each.token_id}
+        """The ids of the indexes that are not dropped, and of those that they have replaced with the same fields."""
         self.request_shapes: dict[bytes, PlanShape] = {}
         self.filter_shapes = FilterShapes()
         self.lookups: dict[Hashable, LookupPlan] = {}
