@@ -19,7 +19,6 @@ from ...errors import InDoubt, InvalidRequest, KeyNotFound, Reason, RingholdErro
 from ..operations import Get, Operation
 from ..results import Record
 from .retry_state import RETRIED_ERRORS, MutationRetryState, ReadRetryState, without_doubt
-from .size_refusals import RECORD_REASONS, with_record_key
 
 OperationResult: TypeAlias = Record | int | RingholdError
 """The result of an operation of a batch: a Record of a Get, a version, the number of an Increment, or an error."""
@@ -155,11 +154,9 @@ class RetryGroup:
             self.results[position] = self._with_key(position, retries.deadline_error())
 
     def _with_key(self, position: int, result: OperationResult) -> OperationResult:
-        """Adds the operation's key to the errors that lack it, and also the id of its command to InDoubt."""
+        """Adds the operation's key to KeyNotFound, and its key and the id of its command to InDoubt."""
         if isinstance(result, KeyNotFound):
             return result.with_key(self.keys[position])
-        if isinstance(result, RingholdError) and result.reason in RECORD_REASONS:
-            return with_record_key(result, self.keys[position])
         if not isinstance(result, InDoubt):
             return result
         assert isinstance(self.retries, MutationRetryState)

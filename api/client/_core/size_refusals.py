@@ -8,15 +8,11 @@ from typing import Any
 
 from ringhold.core.language.arguments import to_bytes
 
-from ...errors import KEY_SHOWN_BYTES_MAX, InvalidRequest, Reason, RingholdError, error_for, format_key, number_in
+from ...errors import KEY_SHOWN_BYTES_MAX, InvalidRequest, Reason, RingholdError, format_key, number_in
 from ...limits import Limits
-from ...proto.ringhold.v1.kv_pb2 import TransactRequest
 
 DEFAULT_LIMITS = Limits()
 WHOLE_REQUEST_REASONS = (Reason.MESSAGE_TOO_LARGE, Reason.BATCH_TOO_LARGE)
-
-RECORD_REASONS = (Reason.RECORD_NOT_INDEXABLE, Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE)
-"""A partition refuses a record with these, also for a limit. Their messages come from its log, and lack the key."""
 
 
 def size_of(text: object) -> int:
@@ -54,7 +50,7 @@ def _beyond_limit(reason: Reason, what: str, given: object, setting: str, bytes_
 
 def with_cause(error: RingholdError, operation: Any) -> RingholdError:
     """Adds what is too large to the refusal of a whole request that has only this operation. Other errors stay."""
-    if error.reason not in WHOLE_REQUEST_REASONS or not hasattr(operation, "key"):
+    if error.reason not in WHOLE_REQUEST_REASONS or not hasattr(operation, "key") or "key" in error.details:
         return error
     key, value = to_bytes("key", operation.key), content_of(operation)
     if error.reason == Reason.MESSAGE_TOO_LARGE and (bytes_max := number_in(error.details, "limit")):
@@ -66,19 +62,3 @@ def with_cause(error: RingholdError, operation: Any) -> RingholdError:
     if size_of(value) > (limit := DEFAULT_LIMITS.value_bytes_max):
         message += f". By default, a value has at most {limit} bytes (value_bytes_max)"
     return InvalidRequest(error.reason, message, error.details)
-
-
-def with_record_key(error: RingholdError, key: bytes) -> RingholdError:
-    """Adds the key to an error with one of the `RECORD_REASONS`."""
-    return error_for(error.reason, f"{error.message} (for the key {format_key(key)})", error.details)
-
-
-def with_refused_key(error: RingholdError, request: Any) -> RingholdError:
-    """Like `with_record_key`, for a single write or a transaction. A node has named the key that a query chose."""
-    if isinstance(request, TransactRequest):
-        branch = request.otherwise if error.details.get("branch") == "otherwise" else request.then
-        position = number_in(error.details, "operation")
-        if position is None or position >= len(branch):
-            return error
-        request = getattr(branch[position], branch[position].WhichOneof("kind"))
-    return with_record_key(error, request.key) if hasattr(request, "key") else error

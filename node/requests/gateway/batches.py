@@ -58,6 +58,7 @@ from .mutations import (
     operation_of,
     previous_not_allowed,
     record_not_allowed,
+    refusal_of,
 )
 from .patch_names import check_accepted_before, names_refusal
 from .submitter import Outcomes, Submitter
@@ -589,8 +590,12 @@ class BatchInProgress:
         else:
             command.has_outcome = True
             header = header_of(command.partition, topology, applied.log_time_ms)
-            for position, mutation, result in zip(command.positions, command.mutations, outcome.results, strict=True):
-                fill_result(self._results[position], mutation, result, header, self._user)
+            each = zip(command.positions, command.mutations, command.operations, outcome.results, strict=True)
+            for position, mutation, operation, result in each:
+                if result.refusal:
+                    self._fail((position,), refusal_of(result, header.log_time_ms, self._user, key_of(operation)))
+                else:
+                    fill_result(self._results[position], mutation, result, header)
 
     def _fail(self, positions: Iterable[int], error: RingholdError) -> None:
         encoded = to_operation_error(error)

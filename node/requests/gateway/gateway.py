@@ -210,7 +210,7 @@ class Gateway:
 
         result = applied_outcome(applied, changes=1).results[0]
         if result.refusal:  # for example, its condition is not met
-            raise refusal_of(result, applied.log_time_ms, user)
+            raise refusal_of(result, applied.log_time_ms, user, request.key)
         response = mutation.response(version=result.version, header=header_of(partition, topology, applied.log_time_ms))
         for name in mutation.results:
             setattr(response, name, getattr(result, name))
@@ -242,7 +242,7 @@ class Gateway:
         steps = [encode_operation(READ, request.key), operation_of(request, self.limits)]
         outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
         if outcome.results and outcome.results[-1].refusal:
-            raise refusal_of(outcome.results[-1], header.log_time_ms, user)
+            raise refusal_of(outcome.results[-1], header.log_time_ms, user, request.key)
         try:
             read, result = outcome.results
             if read.row is not None:
@@ -261,7 +261,7 @@ class Gateway:
         steps = [operation_of(request, self.limits), encode_operation(READ, request.key)]
         outcome, header = await self._propose_transaction(request, [request.key], ((), steps, ()), deadline, user)
         if outcome.results and outcome.results[-1].refusal:
-            raise refusal_of(outcome.results[-1], header.log_time_ms, user)
+            raise refusal_of(outcome.results[-1], header.log_time_ms, user, request.key)
         try:
             result, read = outcome.results
             fill_record(record := kv_pb2.Record(), request.key, decode_row(read.row or b""))

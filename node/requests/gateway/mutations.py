@@ -12,7 +12,6 @@ from ringhold.api.limits import MIB, TTL_MS_MAX, Limits, name_key
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.documents.edits import edits_in
 from ringhold.core.language.documents.merge_patch import check_patch
-from ringhold.core.wire.status import to_operation_error
 from ringhold.core.wire.transactions import READ_LESS
 from ringhold.ring.access import Permissions, Right
 
@@ -193,8 +192,11 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
     return Condition(ConditionKind[kind.upper()], condition.version)
 
 
-def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | None) -> RingholdError:
-    """The error of an operation that changed nothing. It names another key only if the user may read that."""
+def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | None, key: bytes = b"") -> RingholdError:
+    """The error of an operation that changed nothing. It names another key only if the user may read that.
+
+    A message from the log lacks the operation's `key`, so pass it unless the response shows it elsewhere.
+    """
     if result.refusal == DUPLICATE:
         index = public_name(result.message)
         details = {"index": index, "log_time_ms": str(log_time_ms)}
@@ -206,7 +208,8 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
     if result.refusal == OVER_QUOTA:
         return quota_error(result.message, log_time_ms)
     if result.refusal in EXPLAINED_REFUSALS:
-        return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})
+        message = f"{result.message} (for the key {format_key(key)})" if key else result.message
+        return error_for(EXPLAINED_REFUSALS[result.refusal], message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:
         message = f"the parts of a transaction name stored records of at most {result.version // MIB} MiB together"
         message += ". Split the work into several transactions"
@@ -224,16 +227,9 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
 
 
 def fill_result(
-    target: kv_pb2.OperationResult,
-    mutation: Mutation,
-    result: OperationResult,
-    header: kv_pb2.Header,
-    user: Permissions | None,
+    target: kv_pb2.OperationResult, mutation: Mutation, result: OperationResult, header: kv_pb2.Header
 ) -> None:
-    """Fill the result of one mutation of a batch or a transaction in place."""
-    if result.refusal:
-        target.error.CopyFrom(to_operation_error(refusal_of(result, header.log_time_ms, user)))
-        return
+    """Fill the result of an applied mutation of a batch or a transaction in place."""
     response: MutationResponse = getattr(target, mutation.field)
     response.version = result.version
     response.header.CopyFrom(header)

@@ -17,6 +17,7 @@ from ringhold.core.wire.transactions import (
     check_operation_counts,
     too_many,
     too_many_bytes,
+    written_and_read_keys,
 )
 from ringhold.ring.access import Permissions
 
@@ -144,7 +145,9 @@ def transact_response(
     results = outcome.results
     branch, executed = ("then", request.then) if outcome.succeeded else ("otherwise", request.otherwise)
     if results and results[-1].refusal:
-        error, position = refusal_of(results[-1], header.log_time_ms, user), len(results) - 1
+        position = len(results) - 1
+        written, _ = written_and_read_keys(executed[position : position + 1])
+        error = refusal_of(results[-1], header.log_time_ms, user, *written)
         message = f"the transaction has changed nothing, because of {branch}[{position}]: {error.message}"
         raise error_for(error.reason, message, {**error.details, "branch": branch, "operation": str(position)})
     if outcome.succeeded is None or len(results) != len(executed):
@@ -152,7 +155,7 @@ def transact_response(
     response = kv_pb2.TransactResponse(succeeded=outcome.succeeded, header=header)
     for operation, result in zip(executed[:], results, strict=True):
         if (kind := operation.WhichOneof("kind") or "") != "get":
-            fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header, user)
+            fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header)
         elif result.row is None:
             response.results.add(error=to_operation_error(not_found(header)))
         else:

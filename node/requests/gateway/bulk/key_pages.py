@@ -159,11 +159,11 @@ class KeyPages:
         self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
     ) -> int:
         """Run the commands of a page, and return the number of deleted records."""
-        results = [result for _, result in await self.results(position, recheck, topology, deadline, user)]
-        for result in results:
+        results = await self.results(position, recheck, topology, deadline, user)
+        for key, result in results:
             if result.refusal:
-                raise refusal_of(result, 0, user)
-        return sum(result.version > 0 for result in results)  # version 0: nothing was deleted
+                raise refusal_of(result, 0, user, key)
+        return sum(result.version > 0 for _, result in results)  # version 0: nothing was deleted
 
     async def results(
         self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
