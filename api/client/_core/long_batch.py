@@ -135,6 +135,8 @@ class LongBatch:
 
     def _is_within_any(self, *limits: Limits) -> bool:
         """Whether the batch fits one of the limits. Anchors or too many protobuf fields can still make it too large."""
+        if max(self._checked.list_items) > BATCH_LIST_ITEMS_MAX:  # this operation must fail alone
+            return False
         byte_limits = [each.batch_bytes_max for each in limits if len(self._operations) <= each.batch_operations_max]
         return bool(byte_limits) and self._checked.request_bytes(self._request_id) <= max(byte_limits)
 

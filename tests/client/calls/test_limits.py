@@ -36,6 +36,7 @@ BEYOND_LIMITS = {
     "patch": (lambda: Patch("culprit", {"a": "v" * MIB}), "1048576"),
     "index name": (lambda: Set("culprit", "v", {"n" * 129: "v"}), "128"),
     "index entries": (lambda: Set("culprit", "v", {"n": range(33)}), "32"),
+    "index entries beyond a request's fields": (lambda: Set("culprit", "v", {"n": range(65_000)}), "32 index entries"),
     "index value": (lambda: Set("culprit", "v", {"n": "v" * (KIB + 1)}), "1024"),
     "depth of a patch": (lambda: Patch("culprit", nested(65)), "64"),
     "depth beyond Python's": (lambda: Patch("culprit", nested(20_000)), "64"),
@@ -56,7 +57,7 @@ async def test_an_operation_beyond_a_limit_fails_alone_at_any_position():
                 error = results.pop(position)
                 assert [type(each) for each in (error, *results)] == [InvalidRequest, int, int], name
                 assert limit in error.message, name
-                assert "'culprit" in error.message, name
+                assert error.message.count("'culprit") == 1, name
 
 
 @virtual_time
