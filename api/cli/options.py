@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple, TypeVar,
 
 from ...core.host.files import utf8_text
 from ...core.language.arguments import parse_endpoints
-from ...core.language.keys import WILDCARD_ENDS
 from ..limits import MIB
 from ..views.errors import UsageError, cannot_read
 from ..views.output import OutputFormat, OutputView, show
@@ -128,9 +127,11 @@ def as_bytes(argument: str) -> bytes:
 
 
 def without_wildcard(prefix: str | None) -> str | None:
-    """Check the --prefix of an index. The client would take it literally, and index nothing."""
-    if prefix is not None and prefix.endswith(WILDCARD_ENDS):
-        raise UsageError("--prefix is not a pattern: omit the wildcard at its end")
+    """Check the --prefix of an index or a deletion. The client gets it as bytes, which it takes literally."""
+    if prefix:  # `--help` calls this too, and is faster without the client
+        from ..client._core.call_rules import check_no_wildcard
+
+        check_no_wildcard(prefix)
     return prefix
 
 

@@ -32,6 +32,13 @@ def change_view(what: str, change: "ClusterChange") -> OutputView:
     )
 
 
+def history_change_view(what: str, change: "ClusterChange") -> OutputView:
+    """Confirms a setting of the history. The plan's moves and warnings concern replicas, so only JSON has them."""
+    return OutputView(
+        table=lambda: styled(what), json=lambda: asdict(change), plain=lambda: tab_separated([[change.epoch]])
+    )
+
+
 def upgrade_view(level_before: int, change: "ClusterChange", *, is_dry_run: bool) -> OutputView:
     level = change.feature_level
     if level == level_before:

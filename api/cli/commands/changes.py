@@ -9,7 +9,7 @@ from ringhold.core.text.escaping import escaped
 from ringhold.core.wire.old_clusters import CLUSTER_LEVEL_MIN, check_level
 
 from ...errors import InvalidRequest
-from ...views.changes import change_view, plan_view, upgrade_view
+from ...views.changes import change_view, history_change_view, plan_view, upgrade_view
 from ...views.cluster import SETTINGS, settings_view
 from ...views.errors import UsageError
 from ...views.output import OutputFormat
@@ -162,9 +162,12 @@ def set_settings(
     Like the `node` commands, this returns once the change is committed, and replicas move afterwards. All these changes
     are safe to repeat if their outcome is unknown.
     """
+    from ...client import SetHistory
+
     operations = [setting_operation(setting) for setting in settings]
+    view = history_change_view if all(isinstance(each, SetHistory) for each in operations) else change_view
     with options.connect() as client:
-        options.show(change_view(f"set {' '.join(settings)}", client.admin.change(*operations)))
+        options.show(view(f"set {' '.join(settings)}", client.admin.change(*operations)))
 
 
 def setting_operation(setting: str) -> "ClusterOperation":

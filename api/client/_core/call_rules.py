@@ -71,8 +71,8 @@ def ends_in_word(prefix: bytes) -> bool:
 def check_no_wildcard(prefix: object) -> None:
     """Refuses a str that ends in a wildcard. An index would miss all records, and a deletion would leave them."""
     if isinstance(prefix, str) and prefix.endswith(WILDCARD_ENDS):
-        message = f"the prefix {prefix!r} is not a pattern: omit the wildcard. {_AS_BYTES}"
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+        message = f"the prefix {prefix!r} is not a pattern: omit the wildcard"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, worded(python=f"{message}. {_AS_BYTES}", command=message))
 
 
 def check_index_prefix(prefix: object, view: bytes = b"") -> None:

@@ -95,8 +95,8 @@ def changes_made(cluster: FakeCluster) -> list[tuple[str, object]]:
         (["node", "uncordon", "node-3"], ("uncordon", "node-3"), "node-3 uncordoned: no moves\n"),
         (["cluster", "set", "rf=5"], ("replication_factor", 5), "set rf=5: no moves\n"),
         (["cluster", "set", "heal_after_s=90"], ("heal_after_s", 90), "set heal_after_s=90: no moves\n"),
-        (["cluster", "set", "history_s=7d"], ("history_s", 604_800), "set history_s=7d: no moves\n"),
-        (["cluster", "set", "history_bytes=8GiB"], ("history_bytes", 2**33), "set history_bytes=8GiB: no moves\n"),
+        (["cluster", "set", "history_s=7d"], ("history_s", 604_800), "set history_s=7d\n"),
+        (["cluster", "set", "history_bytes=8GiB"], ("history_bytes", 2**33), "set history_bytes=8GiB\n"),
         (["cluster", "set", "heal_after_s=1h"], ("heal_after_s", 3_600), "set heal_after_s=1h: no moves\n"),
         (["cluster", "set", "heal_after_s=off"], ("heal_after_s", 0), "set heal_after_s=off: no moves\n"),
         (
@@ -134,6 +134,8 @@ def test_a_change_prints_its_moves(ringhold: RunCommand, cluster: FakeCluster) -
     assert answer["moves"][0] == {"partition": None, "adding": ["node-1"], "removing": [], "bytes": 0}
     assert answer["loads"][0]["replicas_before"] == 9
     assert answer["warnings"] == ["two replicas [share] a host"]
+    assert ringhold("cluster", "set", "history_s=1h").out == b"set history_s=1h\n"
+    assert b"3 moves" in ringhold("cluster", "set", "history_s=1h", "rf=2").out
 
 
 def test_a_change_without_an_estimate_prints_no_time(ringhold: RunCommand, cluster: FakeCluster) -> None:
