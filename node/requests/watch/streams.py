@@ -86,7 +86,10 @@ class Watches:
     def admit(self, caller: str, watcher: Watcher) -> None:
         """Count a watch. A caller may have as many as are still free, leaving room for others. Raises Overloaded."""
         if self._by_caller[caller] >= self.limits.watches_max - self.count:
-            message = f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client"
+            message = (
+                f"this node has {self.count} watches, {self._by_caller[caller]} of them for this client. It allows "
+                f"{self.limits.watches_max} (watches_max), and a client no more than are still free"
+            )
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "1000"})
         self._by_caller[caller] += weight_of(watcher)
         self.count += weight_of(watcher)
