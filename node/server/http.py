@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 from aiohttp import web
 from aiohttp.typedefs import Middleware
+from google.protobuf.empty_pb2 import Empty
 from prometheus_client import ProcessCollector
 
 from ...api.errors import AccessDenied, Reason, Unavailable
@@ -146,7 +147,7 @@ def metrics(page: MetricsPage, access: AccessControl) -> Endpoint:
         caller = http_caller(request, [(name.lower(), value) for name, value in request.headers.items()])
         try:
             access.identify(METRICS, caller)
-            access.authorize(METRICS, None, caller)
+            access.authorize(METRICS, Empty(), caller)
         except (AccessDenied, Unavailable) as error:
             is_known = error.reason == Reason.PERMISSION_DENIED
             status = HTTPStatus.FORBIDDEN if is_known else HTTPStatus.UNAUTHORIZED

@@ -100,7 +100,7 @@ class AccessControl:
         else:
             self._trust.check_served(caller)
 
-    def authorize(self, method: AccessPolicy, request: Message | None, caller: Caller) -> None:
+    def authorize(self, method: AccessPolicy, request: Message, caller: Caller) -> None:
         """Check permissions and rate limits, with no await since `identify`. Raises AccessDenied and RateLimited."""
         if (permissions := caller.permissions) is not None:
             try:

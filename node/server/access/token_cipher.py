@@ -8,7 +8,9 @@ which saves its memory on nodes without users.
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from google.protobuf.message import Message
 
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
@@ -22,13 +24,23 @@ if TYPE_CHECKING:
 
 TOKEN_FIELDS = ("next_page_token", "previous_page_token", "first_page_token")
 
+Response = TypeVar("Response", bound=Message)
+
+
+class PagedRequest(Protocol):
+    """The request of any method that answers in pages."""
+
+    page_token: bytes
+
 
 def with_encrypted_tokens(
-    handler: Callable[..., Awaitable[Any]], secrets: ClusterSecrets
-) -> Callable[..., Awaitable[Any]]:
+    handler: Callable[..., Awaitable[Response]], secrets: ClusterSecrets
+) -> Callable[..., Awaitable[Response]]:
     """Wrap a handler, so that the page tokens that users send and receive are encrypted."""
 
-    async def handle(request: Any, deadline: float, user: Permissions | None = None, *further: object) -> Any:
+    async def handle(
+        request: PagedRequest, deadline: float, user: Permissions | None = None, *further: object
+    ) -> Response:
         if user is not None and request.page_token and not is_made_by_client(request, user):
             request = copy(request)  # REST keeps its request, and shows the token in it
             request.page_token = decrypt_token(request.page_token, secrets)
@@ -41,7 +53,7 @@ def with_encrypted_tokens(
     return handle
 
 
-def is_made_by_client(request: Any, user: Permissions) -> bool:
+def is_made_by_client(request: PagedRequest, user: Permissions) -> bool:
     """Whether the token is a plain one from a client that merged a page itself. Its user may read all keys anyway."""
     if not isinstance(request, GetByIndexRequest | QueryRequest) or not user.allows(Right.READ):
         return False
