@@ -157,10 +157,11 @@ lost-disks-test: installed ## Follow the runbook after every combination of lost
 	$(PYTEST) --numprocesses=$(WORKERS) $(ALL_TIERS) --timeout=900 $(LOST_DISKS_TESTS)
 
 .PHONY: release-fixtures
-release-fixtures: installed ## Let the earlier releases write the data directories that tests/releases/fixtures lacks.
+release-fixtures: installed ## Let the earlier releases write the directories and backups that tests/releases/fixtures lacks.
 	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters
 	cd tests && ../$(CHECKS)/python -m releases.local_directory
 	cd tests && ../$(CHECKS)/python -m releases.unfinished_work
+	cd tests && ../$(CHECKS)/python -m releases.stored_backups
 
 .PHONY: surface
 surface: installed ## Record what the last release offers to programs (make surface RELEASE=COMMIT).

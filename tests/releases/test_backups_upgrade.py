@@ -1,6 +1,8 @@
 """Backups and restore points cross an upgrade, and a rollback to the releases that roll (P14)."""
 
 import pytest
+from releases import stored_backups
+from releases.stopped_clusters import unpack
 from support.backups import assert_same_records, index_contents
 from support.nodes import node_processes, run_ringhold, running_nodes
 from support.releases import (
@@ -12,9 +14,9 @@ from support.releases import (
     RELEASE_0_11,
     ROLLING_RELEASES,
 )
-from support.standby_pair import KEY, moment
+from support.standby_pair import KEY, moment, one_node
 
-from ringhold import Client
+from ringhold import Client, DuplicateValue, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup.continuous.following import Archiver
 from ringhold.api.backup.continuous.series import newest_points
@@ -23,7 +25,7 @@ pytestmark = pytest.mark.long
 
 CONNECT = """
 import sys
-from ringhold import Client
+from ringhold import Client, DuplicateValue, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup.continuous.following import Archiver
 
@@ -112,3 +114,24 @@ def test_the_chain_and_the_points_of_a_release_are_continued_and_restored(releas
     with running_nodes([old_node(back, tmp_path / "back")]) as (node,), Client(node.grpc, timeout=60) as client:
         run_old(back, RESTORE, node, destination)
         assert_has(client, at_old_level, with_versions=True)
+
+
+@pytest.mark.parametrize("release", stored_backups.RELEASES, ids=lambda release: release.commit)
+def test_the_stored_backups_of_a_release_are_restored(release, tmp_path):
+    """Unlike the test above, this one needs neither the git history nor a release that still runs."""
+    unpack(stored_backups.fixture_path(release), tmp_path)
+    destination = backup.BackupDestination(tmp_path / "backups", KEY)
+    increment, _full = (each.manifest for each in backup.verify_backup(destination))
+    with one_node(tmp_path / "new", 4, "sqlite") as node, Client(node.grpc, timeout=60) as client:
+        users = client.namespace("user/").with_codec("json")
+        for choice, active in (({"backup_id": increment.id}, [b"4", b"2"]), ({"at": "latest"}, [b"2", b"4"])):
+            options = backup.RestoreOptions(**choice, ttl="remaining", overwrite=True)
+            assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
+            assert [each.key for each in users.scan()] == [b"1", b"2", b"3", b"4", b"5"]
+            oldest_first = users.query({"active": True, "age": {"$gte": 0}}, order_by="-age")
+            assert [each.key for each in oldest_first] == active
+        with pytest.raises(DuplicateValue):
+            users.set("6", {"email": "u1@example.com"})
+        assert [each.key for each in client.find("tag", "new")] == [b"session"]
+        assert 3000 < client.get("session").ttl_s <= 3600
+        assert client.admin.list_access().roles == (Role("readers", (Grant(Right.READ, b"user/"),)),)
