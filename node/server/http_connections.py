@@ -155,7 +155,9 @@ class HttpConnection(web.RequestHandler):
         error = error_for(Reason.UNKNOWN, "the node failed to process the request; its log has the error")
         if status == HTTPStatus.BAD_REQUEST:
             problem = (message or "").partition(":")[0]  # the rest quotes the input, which may be a token
-            error = malformed(f"the request is not valid HTTP/1.1: {problem}{HINTS.get(type(exc), '')}")
+            has_many_headers = problem.startswith("Too many headers")  # aiohttp has no class for this error
+            hint = f". At most {HEADERS_MAX} are allowed" if has_many_headers else HINTS.get(type(exc), "")
+            error = malformed(f"the request is not valid HTTP/1.1: {problem}{hint}")
             exc = exc if isinstance(exc, BadHttpMethod) else BadHttpMessage(problem)
         super().handle_error(request, status, exc, message)
         response = problem_response(error, list(PROTECTIVE_HEADERS))

@@ -416,6 +416,7 @@ async def test_what_is_not_http_is_a_problem_too() -> None:
             ("GET /v1/kv/k", [f"X: {'x' * 16 * KIB}"] * 4, 413),
         ):
             assert (await node.ask(line, None, headers)).problem[0] == status
+        assert "At most 64" in (await node.ask("GET /v1/kv/k", None, ["X: 1"] * 65)).json["detail"]
         node.refusal = error_for("DRAINING", "this node is stopping")
         draining = await node.ask("GET /v1/kv/k")
         assert (draining.problem, draining.headers["Ringhold-Cluster-Id"]) == ((503, "DRAINING"), "c1")
