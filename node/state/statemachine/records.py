@@ -117,8 +117,6 @@ RANGE_KEYS_MAX = 64
 RANGE_BYTES_MAX = MIB
 """A DELETE_RANGE ends when it has reached one of these (P8)."""
 
-RANGE_ROWS_PER_SCAN = 16
-
 PREFETCHED_ROW_BYTES_MAX = 64 * KIB
 """Rows that are larger on average are read one by one: a slice needs only a few of them, and a prefetch reads 16."""
 
@@ -646,7 +644,8 @@ class RecordStateMachine:
         """
         progress, locked = self._progress, self.parts.locks.first_key(*bounds)
         ((start, end),) = row_ranges([self._group], Bounds(bounds.start, locked or bounds.end))
-        while start < end and (rows := staged.scan(start, end, limit=RANGE_ROWS_PER_SCAN, bytes_max=RANGE_BYTES_MAX)):
+        limit = RANGE_KEYS_MAX - len(progress.effects) + 1  # one more, to learn where the next command continues
+        while start < end and (rows := staged.scan(start, end, limit=limit, bytes_max=RANGE_BYTES_MAX)):
             for stored_key, stored in rows:
                 key = stored_key[PREFIX_BYTES:]
                 if len(progress.effects) == RANGE_KEYS_MAX or progress.range_bytes >= RANGE_BYTES_MAX:
@@ -654,7 +653,9 @@ class RecordStateMachine:
                     return True
                 if self.state.expiring_keys:
                     self._remove_expired(key, staged)
-                progress.effects += self._evaluate((DELETE, key, b""), staged)
+                    progress.effects += self._evaluate((DELETE, key, b""), staged)
+                else:
+                    progress.effects += self._change_records([(DELETE, key, b"")], staged)
                 progress.range_bytes += len(stored)
                 if staged.must_pause:
                     return False

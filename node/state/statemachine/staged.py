@@ -105,5 +105,7 @@ class StagedBatch:
             size += sum(map(len, kept.values()))
             is_cut = len(read) == wanted or 0 < bytes_max <= sum(len(value) for _, value in read)
             start = read[-1][0] + b"\x00" if is_cut else end
+        if not isinstance(self._reader, StagedBatch):
+            self._cache |= stored  # the caller usually goes on to change these rows
         rows = sorted((key, value) for key, value in {**stored, **changed}.items() if value is not None)
         return rows_within(rows[:limit], bytes_max)
