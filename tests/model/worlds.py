@@ -99,6 +99,7 @@ def draw_world(seed: int) -> World:
         MUTATIONS_PER_COMMAND_MAX=dice.choice((4, 6, 8)),
         RANGE_KEYS_MAX=1,
         KEYS_PER_PAGE_MAX=2,
+        PARTITIONS_PER_READ=1,
         STEP_RECORDS_MAX=1,
         OPERATION_WORK=160,
         MATCH_WORK=200,

@@ -17,14 +17,14 @@ from msgspec.structs import replace
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
-from ringhold.core.wire.page_token import query_checksum
+from ringhold.core.wire.page_token import damaged_token, query_checksum
 from ringhold.core.wire.positions import QueryCursor, edge_after, position_in, token_of
 from ringhold.node.state.statemachine.query_spec import PageLimits
 from ringhold.node.state.storage.keyspace import END, Bounds, bounds_from
 from ringhold.ring.access import Permissions
 from ringhold.ring.topology import Topology
 
-from ...query.execution.key_walk import KeyWalk, WalkPosition, walk_criteria
+from ...query.execution.key_walk import PARTITIONS_PER_READ, KeyWalk, WalkPosition, are_few, walk_criteria
 from ...query.execution.pipeline_types import is_selected_key, plan_checksum
 from ...query.execution.scan_pages import scanned
 from ...query.execution.scatter_gather import ScatterGather
@@ -37,18 +37,21 @@ from .key_pages import KeyPages, PendingKeys, Recheck
 class DeletePage(msgspec.Struct, array_like=True, frozen=True):
     """The content of a token of DeleteByCriteria. `following` is None after the last keys.
 
-    While there is a `cursor`, the deletion follows the order of its index, and the walk has not begun.
+    While there is a `cursor`, the deletion follows the order of its index, and the walk has not begun. It then takes a
+    few partitions at a time, like the walk: those of `cursor_groups`, or all if that is None.
     """
 
     pending: PendingKeys
     following: WalkPosition | None
     cursor: QueryCursor | None = None
+    cursor_groups: WalkPosition | None = None
 
 
 class NextKeys(NamedTuple):
     keys: list[bytes]
     following: WalkPosition | None
     cursor: QueryCursor | None = None
+    cursor_groups: WalkPosition | None = None
 
 
 class FilteredDeletes:
@@ -118,11 +121,12 @@ class FilteredDeletes:
             if page.following is None:
                 return response
         find = partial(self._next_keys, criteria, recheck.page_limits(limits), page, deadline)
-        found, following, cursor = await self._planner.run_criteria(criteria, topology, deadline, user, find)
-        if found or following is not None:
-            keys = await self._deletes.anchored(found, topology, deadline)
+        found = await self._planner.run_criteria(criteria, topology, deadline, user, find)
+        if found.keys or found.following is not None:
+            keys = await self._deletes.anchored(found.keys, topology, deadline)
             pending = PendingKeys(self._deletes.new_request_id(), keys, b"")
-            response.next_page_token = token_of(DeletePage(pending, following, cursor), checksum)
+            following = DeletePage(pending, found.following, found.cursor, found.cursor_groups)
+            response.next_page_token = token_of(following, checksum)
         return response
 
     async def _next_keys(
@@ -140,16 +144,28 @@ class FilteredDeletes:
         if cursor is None or cursor.choice != planned.choice or is_by_key or planned.hides_keys:
             start = None if before is None else before.following
             return NextKeys(*await walk_criteria(self._scatter_gather, criteria, limits, start, deadline, planned))
+        part = None if before is None else before.cursor_groups
+        asked = groups if part is None else groups[part.done : part.done + part.span]
+        if not asked:
+            raise damaged_token()
         spec = spec.with_source(bounds=bounds_from(spec.source.bounds, cursor.edge, descending=False))
-        gathered = await self._scatter_gather.gather(groups, spec, Reading(), deadline)
-        page = gathered.merge(spec, groups)
+        gathered = await self._scatter_gather.gather(asked, spec, Reading(), deadline)
+        page = gathered.merge(spec, asked)
         keys = list(dict.fromkeys([pair.partition(END)[2] for pair, _ in page.matches]))
-        if not page.more and not cursor.edge:  # each partition was read at one moment, so no record has moved past
-            return NextKeys(keys, None)
+        if not page.more and not cursor.edge and part is None:
+            return NextKeys(keys, None)  # each partition was read at one moment, so no record has moved past
+        walk = WalkPosition(0, len(groups))
         # If a whole page of entries doesn't match, they stay in the index, and the walk has to scan anyway.
-        goes_on = page.more and all(each.examined < limits.examined_max for each in gathered.answers)
-        onward = QueryCursor(planned.choice, edge_after(page, descending=False)) if goes_on else None
-        return NextKeys(keys, WalkPosition(0, len(groups)), onward)
+        if any(each.examined >= limits.examined_max for each in gathered.answers):
+            return NextKeys(keys, walk)
+        if page.more:
+            onward = QueryCursor(planned.choice, edge_after(page, descending=False))
+            return NextKeys(keys, walk, onward, part or WalkPosition(0, PARTITIONS_PER_READ))
+        if part is None or (part := part.after_groups()).done >= len(groups):
+            return NextKeys(keys, walk)
+        if are_few(keys, limits) and not cursor.edge:
+            part = part.widened()
+        return NextKeys(keys, walk, QueryCursor(planned.choice), part)
 
 
 def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:

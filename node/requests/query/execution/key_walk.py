@@ -3,6 +3,9 @@
 A write can move a record's entries forward or back in an index, but not its key. So a *walk* takes some partitions at a
 time, and their matches in the order of the keys. Its position does not depend on an index. See
 docs/internals/query-execution.md.
+
+The keys of a page become one command for each of their partitions, and few large commands cost less than many small
+ones. So a walk for a change that has more than one page takes only PARTITIONS_PER_READ at a time.
 """
 
 from collections.abc import Sequence
@@ -38,6 +41,9 @@ SORTED_KEYS_MAX = 4_096
 """The most matches of an index that are read at once and sorted by key, again for each page. Higher: pages cost more.
 Lower: more partitions are scanned."""
 
+PARTITIONS_PER_READ = 4
+"""Higher: the commands of a page are smaller. Lower: fewer leaders work on a page at once."""
+
 
 class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
     """Where a walk continues: after `done` groups of the plan, and in the next `span` groups after `last_key`.
@@ -52,6 +58,9 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
     def after_groups(self) -> "WalkPosition":
         return WalkPosition(self.done + self.span, self.span)
+
+    def widened(self) -> "WalkPosition":
+        return WalkPosition(self.done, 2 * self.span)
 
 
 class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
@@ -78,7 +87,7 @@ class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
 
 
 class KeyWalk:
-    """One call's part of a walk. A page has as many keys as `limits` allow, by default as many as fit a response."""
+    """One call's part of a walk. Only a walk for a change has `limits`; other pages end where a response does."""
 
     def __init__(
         self,
@@ -97,6 +106,7 @@ class KeyWalk:
         self._sorted = PageLimits(
             min(SORTED_KEYS_MAX, examined_max), scatter_gather.limits.page_bytes_max, examined_max
         )
+        self._is_for_change = limits is not None
         self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
         self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
         """The key prefixes that the selection's matches can have."""
@@ -112,27 +122,53 @@ class KeyWalk:
         position = start or WalkPosition(0, len(groups))
         if len(position.last_key) > self._scatter_gather.limits.key_bytes_max:
             raise page_token.damaged_token()
+        if self._is_for_change:
+            keys, position = await self._fill_page(position, stop_at)
+            return keys, position if position.done < len(groups) else None
         while asked := groups[position.done : position.done + position.span]:
-            keys, position = await self._step(asked, position)
+            keys, position = await self._step(asked, position, self._spec)
             if keys or clock.now() >= stop_at:
                 return keys, position if position.done < len(groups) else None
         return [], None
 
-    async def _step(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
-        spec = self._spec
+    async def _fill_page(self, position: WalkPosition, stop_at: float) -> tuple[list[bytes], WalkPosition]:
+        """Read until the page is full. The fewer matches the partitions have, the more of them a read takes."""
+        groups, limits = self._selection.plan.groups, self._spec.limits
+        keys: list[bytes] = []
+        while asked := groups[position.done : position.done + position.span]:
+            start, spec = position, replace(self._spec, limits=room_after(keys, limits))
+            found, position = await self._step(asked, start, spec)
+            is_first_read = not start.done and not start.last_key
+            if is_first_read and position.last_key and len(asked) > PARTITIONS_PER_READ and not are_few(found, limits):
+                position = WalkPosition(0, PARTITIONS_PER_READ)
+                continue
+            if position.done > start.done and not start.last_key and are_few(found, limits):
+                position = position.widened()
+            keys += found
+            room = room_after(keys, limits)
+            # A read returns at least one key, however long it is.
+            has_room = room.matches_max and room.bytes_max >= self._scatter_gather.limits.key_bytes_max
+            if (keys and (position.last_key or not has_room)) or self._scatter_gather.router.clock.now() >= stop_at:
+                break
+        return keys, position
+
+    async def _step(
+        self, groups: Sequence[int], position: WalkPosition, spec: QuerySpec
+    ) -> tuple[list[bytes], WalkPosition]:
         if position.must_scan and spec.source.index:
-            return await self._scan(groups, position)
+            return await self._scan(groups, position, spec)
         before_keys = spec.source.before_keys  # None unless the entries are in key order, as those of one value
         if before_keys is None or len(spec.test.key_prefixes) > 1:
-            return await self._read_at_once(groups, position)
+            return await self._read_at_once(groups, position, spec.limits)
         if spec.test.key_prefixes:  # so that no position is a hidden key
             spec = spec.with_source(bounds=keys_with_prefix(before_keys + spec.test.key_prefixes[0]))
         return await self._read_by_key(groups, spec, before_keys, position)
 
-    async def _scan(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+    async def _scan(
+        self, groups: Sequence[int], position: WalkPosition, spec: QuerySpec
+    ) -> tuple[list[bytes], WalkPosition]:
         """Finds the matches of an index among the records, under one prefix after the other."""
-        spec, passed = self._spec, position.last_key
-        tag = spec.test.hash_tag
+        passed, tag = position.last_key, spec.test.hash_tag
         scan = QuerySpec(Source(NO_INDEX, spec.source.bounds), spec.limits, RecordTest(filter=spec.test.filter))
         if self._selection.criteria_prefix is None:
             scan = scan.with_source(declared=spec.source.declared).with_test(where=self._entry_conditions())
@@ -166,9 +202,10 @@ class KeyWalk:
         assert page.resume is not None, "a page that is not the last one has an end"
         return keys, replace(position, last_key=page.resume.removeprefix(before_keys))
 
-    async def _read_at_once(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+    async def _read_at_once(
+        self, groups: Sequence[int], position: WalkPosition, limits: PageLimits
+    ) -> tuple[list[bytes], WalkPosition]:
         """Read all matches of the groups at one moment (P4) and sort them by key. If too many, narrow the walk."""
-        limits = self._spec.limits
         page = await self._read(groups, replace(self._spec, limits=self._sorted))
         if page.more and (len(groups) == 1 or position.last_key):
             return [], replace(position, must_scan=True)
@@ -182,6 +219,16 @@ class KeyWalk:
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
         gathered = await self._scatter_gather.gather(groups, spec, self._reading, self._deadline)
         return gathered.merge(spec, groups)
+
+
+def room_after(keys: Sequence[bytes], limits: PageLimits) -> PageLimits:
+    """What is left of a page that has these keys."""
+    return PageLimits(limits.matches_max - len(keys), limits.bytes_max - sum(map(len, keys)), limits.examined_max)
+
+
+def are_few(keys: Sequence[bytes], limits: PageLimits) -> bool:
+    """Whether the keys fill less than a quarter of a page."""
+    return 4 * len(keys) < limits.matches_max and 4 * sum(map(len, keys)) < limits.bytes_max
 
 
 async def walk_criteria(
