@@ -60,7 +60,7 @@ async def nothing(_: Subject) -> None:
 
 
 class Job(NamedTuple):
-    """Only `run` is timed. A job leaves the records as it has found them, and `prepare` makes what else it needs."""
+    """Only `run` is timed. `prepare` makes what it needs, and `check` also restores the records that it has deleted."""
 
     run: Action
     prepare: Action = nothing
@@ -70,7 +70,7 @@ class Job(NamedTuple):
 def record_of(number: int) -> Set:
     """Keys and serial numbers are distinct, and in two unrelated random orders."""
     rng = random.Random(number)
-    fields = f'"serial": "{rng.getrandbits(40):010x}{number}", "city": "c{number % CITIES}"'
+    fields = f'"serial": "{rng.getrandbits(40):010x}{number}", "city": "c{number % CITIES}", "visits": 0'
     return Set(f"{PREFIX}{rng.getrandbits(24):06x}{number}", f'{{{fields}, "note": "{rng.randbytes(50).hex()}"}}')
 
 
@@ -116,9 +116,44 @@ def has_all_records(field: str) -> Action:
     return check
 
 
+def expect(count: int, expected: int) -> None:
+    if count != expected:
+        raise BenchmarkFailed(f"a job has changed {count} records instead of {expected}")
+
+
+def in_city(subject: Subject, city: int) -> range:
+    return range(city, subject.records, CITIES)
+
+
+async def update(subject: Subject) -> None:
+    query = subject.client.query({"city": "c1"}, prefix=PREFIX)
+    expect(await query.patch(add={"visits": 1}), len(in_city(subject, 1)))
+
+
+async def delete(subject: Subject) -> None:
+    expect(await subject.client.query({"city": "c0"}, prefix=PREFIX).delete(), len(in_city(subject, 0)))
+
+
+async def delete_below(subject: Subject) -> None:
+    """The same records as `delete`, but a range of values is not in the order of keys."""
+    expect(await subject.client.query({"city": {"$lt": "c1"}}, prefix=PREFIX).delete(), len(in_city(subject, 0)))
+
+
+async def restore_city(subject: Subject) -> None:
+    await subject.client.set_many({each.key: each.value for each in map(record_of, in_city(subject, 0))})
+
+
+async def delete_all(subject: Subject) -> None:
+    expect(await subject.client.delete_range(prefix=PREFIX), subject.records)
+
+
 JOBS: Mapping[str, Job] = {
     "build": Job(build, check=has_all_records("city")),
     "rebuild": Job(rebuild, prepare=build, check=has_all_records("city")),
+    "update": Job(update, prepare=build),
+    "delete": Job(delete, prepare=build, check=restore_city),
+    "delete_below": Job(delete_below, prepare=build, check=restore_city),
+    "delete_range": Job(delete_all, prepare=build, check=load),
     "drop": Job(drop, prepare=build),
     "unique": Job(build_unique, check=has_all_records("serial")),
 }
@@ -204,7 +239,7 @@ def cell(values: Sequence[float], digits: int) -> str:
 
 def row_of(job: str, engine: str, releases: Sequence[Figures]) -> str:
     seconds, cpu_s, peak_bytes, elections, p99_ms, failures = zip(*releases, strict=True)
-    cells = [cell(seconds, 1), cell(cpu_s, 1), cell([each / MIB for each in peak_bytes], 0), cell(elections, 0)]
+    cells = [cell(seconds, 2), cell(cpu_s, 1), cell([each / MIB for each in peak_bytes], 0), cell(elections, 0)]
     cells += [cell(p99_ms, 1), cell(failures, 0)] if any(p99_ms) else ["", ""]
     return f"| {' | '.join([job, engine, *cells])} |"
 
