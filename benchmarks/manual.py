@@ -28,6 +28,7 @@ from .harness.report import Report, wide_console
 from .harness.rounds import Pace
 from .harness.tables import rounded, table
 from .jobs import backups
+from .jobs.wide import stage as wide
 from .stress import memory, overload
 from .systems.names import ENGINES, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
 from .versus import gateway, lookups, request_ids, scaling
@@ -268,6 +269,10 @@ def backup_stage(_: Machine) -> str:
     return backups.cost_table(backups.RECORDS)
 
 
+def wide_stage(_: Machine) -> str:
+    return wide.gap_table(wide.measure(wide.JOBS, wide.SYSTEMS, wide.SIZE, RESULTS), wide.SIZE)
+
+
 def overload_stage(_: Machine) -> str:
     runs = overload.run([*OVERLOAD_ROWS.values()] * PLAN.pace.rounds, OVERLOAD_S)
     return overload_table({title: runs[at :: len(OVERLOAD_ROWS)] for at, title in enumerate(OVERLOAD_ROWS)})
@@ -287,6 +292,7 @@ STAGES = {
     "comparison": Stage(comparison_stage, WITH_PEERS),
     "lookups": Stage(lookups_stage, WITH_PEERS),
     "transactions": Stage(transactions_stage, WITH_PEERS),
+    "wide": Stage(wide_stage, WITH_PEERS),
     "scaling": Stage(scaling_stage, ("rocksdict", "ghz")),
     "partitions": Stage(partitions_stage),
     "failover": Stage(failover_stage),

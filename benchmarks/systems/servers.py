@@ -141,6 +141,11 @@ class Servers:
         """Send SIGKILL. Does not wait until the process has ended."""
         self.servers[number].process.kill()
 
+    def kill_all(self) -> None:
+        """For servers whose data is discarded. Stopped gracefully, they would wait seconds for successors."""
+        for number in range(len(self.servers)):
+            self.kill(number)
+
     def stop(self, number: int) -> None:
         """Send SIGTERM and wait until the process has ended. Raises TimeoutExpired."""
         self.servers[number].process.terminate()
