@@ -8,7 +8,8 @@ from typing import Any, Self, TypeAlias
 
 import msgspec
 
-from ringhold.core.language.arguments import wrong_type
+from ringhold.core.language.arguments import to_bytes, wrong_type
+from ringhold.ring.hashing import partition_of
 
 from ...errors import MigrationFailed, Reason, format_key
 from ...limits import KIB
@@ -25,6 +26,8 @@ from .writes.writer import ModelWriter, never_meant
 MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
 """Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""
 
+BATCH_RECORDS_MAX = 100
+"""Raising it saves round trips, and delays the calls of other clients for longer."""
 BATCH_BYTES_MAX = 256 * KIB
 """The most bytes of values in one batch, far below the limit of a node. A larger record is written alone."""
 
@@ -229,11 +232,17 @@ def field_paths(document: Any) -> set[tuple[str, ...]]:
     return {(name, *path) for name, each in items for path in ((), *field_paths(each))}
 
 
-def batches_of(writes: Sequence[Set[bytes]]) -> Iterator[list[Set[bytes]]]:
+def batches_of(writes: Sequence[Set[bytes]], partition_count: int) -> Iterator[list[Set[bytes]]]:
+    """Cuts a page's writes into batches that each have few partitions. `partition_count` is 0 if it is unknown.
+
+    A batch costs a log command in each of its partitions, and in the order of the keys it would have nearly all.
+    """
+    if partition_count:
+        writes = sorted(writes, key=lambda each: partition_of(to_bytes("key", each.key), partition_count))
     batch: list[Set[bytes]] = []
     size = 0
     for write in writes:
-        if batch and size + len(write.value) > BATCH_BYTES_MAX:
+        if len(batch) == BATCH_RECORDS_MAX or (batch and size + len(write.value) > BATCH_BYTES_MAX):
             yield batch
             batch, size = [], 0
         batch.append(write)

@@ -56,6 +56,7 @@ from ..._core.call_rules import check_no_wildcard, values_in
 from ..._core.declared_indexes import DeclaredIndex
 from ..._core.match_patches import PatchRun, check_filter, request_without_edits
 from ..._core.model_mismatch import ModelMismatch
+from ..._core.pages import DEFAULT_PAGE_SIZE
 from ..._core.query_pages import criteria_of, query_request
 from ..._core.set_many import CollectionKey, SetMany
 from ..._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
@@ -270,7 +271,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         on_progress: Callable[[MigrationProgress], object] | None = None,
         dry_run: bool = False,
         move_to_shards: bool = False,
-        page_size: int = 100,
+        page_size: int = DEFAULT_PAGE_SIZE,
         timeout: Duration | None = None,
     ) -> MigrationProgress:
         """Rewrites all records in the model's format, preserving unknown fields, TTLs and explicit index entries.
@@ -281,8 +282,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         the key in a note. Unchanged records are not written.
 
         A record that still fails validation or indexing stays unchanged. After the last record, the call then raises
-        MigrationFailed, whose `progress` lists them. `on_progress` is called after each page. `dry_run` only counts,
-        and returns the `problems` instead of raising.
+        MigrationFailed, whose `progress` lists them. `on_progress` is called after each page, and pages grow as
+        in `scan`. `dry_run` only counts, and returns the `problems` instead of raising.
 
         With `move_to_shards`, each misplaced record is moved to its shard in a transaction, unless its key is taken
         there. A moved record may be examined twice. The function cannot change the shard key of a correctly placed

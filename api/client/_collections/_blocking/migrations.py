@@ -68,7 +68,8 @@ class PageMigration:
         changed = []
         for move in [each for each in writes if isinstance(each, ShardMove)]:
             changed += self._move(move)
-        for batch in batches_of([each for each in writes if isinstance(each, Set)]):
+        sets = [each for each in writes if isinstance(each, Set)]
+        for batch in batches_of(sets, self._client._sender.core.routing.partition_count):
             for write, result in zip(
                 batch, self._client.batch(batch, timeout=self._timeout, raise_on_error=False), strict=True
             ):

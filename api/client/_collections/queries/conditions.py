@@ -61,8 +61,8 @@ from ringhold.core.language.values.paths import MISSING, Path, position_of
 from ...operations import Filter
 from ..schema.clock_gaps import has_nanoseconds
 from ..schema.descriptors import FieldDescriptor, Written, descriptor_at, is_naive
-from ..schema.models import is_model, is_root_model, model_fields
-from ..schema.objects import SCALARS, SEQUENCES, has_computed, is_same, key_text, members
+from ..schema.models import SCALARS, is_model, is_root_model, model_fields
+from ..schema.objects import SEQUENCES, has_computed, is_same, key_text, members
 from ..schema.paths import as_declared
 from ..schema.plain_models import json_form
 from .operands import (

@@ -28,6 +28,7 @@ from ringhold.core.language.values.paths import names_of
 
 from ..._core.model_mismatch import ModelMismatch
 
+SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
 """The default of a key of a dictionary. Each library has a marker of its own for fields without a plain default."""
@@ -389,9 +390,13 @@ def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> s
     return f"; did you mean {nearest[0]!r}?" if nearest else f"; it has {', '.join(names) or 'none'}"
 
 
+DIGITS_DECODER = json.JSONDecoder(parse_int=Raw, parse_float=Raw, parse_constant=Raw)
+"""`json.loads` with these options would build a decoder for each call, which takes as long as a small document."""
+
+
 def parsed(text: bytes) -> Any:
     """A JSON document whose numbers keep their digits. Raises ValueError and RecursionError."""
-    return json.loads(text, parse_int=Raw, parse_float=Raw, parse_constant=Raw)
+    return DIGITS_DECODER.decode(text.decode(json.detect_encoding(text), "surrogatepass"))
 
 
 def decoded_by_hook(kind: Any, value: object) -> Any:
@@ -427,7 +432,8 @@ def adopt_defaults(value: Any) -> None:
             object.__setattr__(value, name, fields[name])
         inner = fields.values()
     for each in inner:
-        adopt_defaults(each)
+        if type(each) not in SCALARS:
+            adopt_defaults(each)
 
 
 def encoded_by_hook(value: object) -> Any:

@@ -15,8 +15,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from .models import MODELS_CACHED_MAX, is_attrs, is_model, model_fields
-from .objects import SCALARS
+from .models import MODELS_CACHED_MAX, SCALARS, is_attrs, is_model, model_fields
 
 Value = TypeVar("Value")
 

@@ -17,6 +17,7 @@ from ringhold.core.language.subclasses import base_values
 
 from .annotations import decoded_class, of_model
 from .models import (
+    SCALARS,
     ModelField,
     computed_fields,
     decoded_by_hook,
@@ -36,7 +37,6 @@ Path: TypeAlias = tuple[Any, ...]
 
 Changes: TypeAlias = Mapping[Path, object]
 
-SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 SEQUENCES = (list, tuple, deque)
 
 

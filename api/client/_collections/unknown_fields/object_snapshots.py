@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from ..schema.models import is_attrs, is_model, is_pydantic, model_fields
-from ..schema.objects import SCALARS, SEQUENCES, members
+from ..schema.models import SCALARS, is_attrs, is_model, is_pydantic, model_fields
+from ..schema.objects import SEQUENCES, members
 from .array_matching import equal_pairs
 
 ARRAYS = (*SEQUENCES, set, frozenset)

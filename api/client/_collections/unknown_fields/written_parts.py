@@ -14,6 +14,7 @@ from ringhold.core.language.values.paths import MISSING
 
 from ..schema.exact_decimals import decimals_of, with_exact_decimals
 from ..schema.models import (
+    SCALARS,
     ModelField,
     alternatives,
     attrs_fields,
@@ -30,7 +31,7 @@ from ..schema.models import (
     parsed,
     unchecked_json,
 )
-from ..schema.objects import SCALARS, Path, key_text
+from ..schema.objects import Path, key_text
 from ..schema.plain_models import adapter_of_kind
 from .array_matching import agrees, grouped, similar_positions, stored_positions
 from .object_snapshots import ARRAYS, members_of
