@@ -18,6 +18,7 @@ from ...state.statemachine.contract import StateMachine
 from ...state.statemachine.operations import CHECK, Command, encode_operation
 from ...state.statemachine.records import RecordStateMachine
 from ...state.storage.engine import Engine
+from .client_activity import ClientActivity
 from .pending import AnchorOutOfRange, Applied, PendingCommand
 from .proposals import Proposals
 from .replicas import ReplicaSet
@@ -35,6 +36,9 @@ KEYS_PER_S_BUSY = 160
 keep up with any steady load. Raising them frees space faster after many records have expired at once, and takes more
 time from clients."""
 
+QUIET_ROUND_INTERVAL_S = 0.01
+"""While no node has clients, the pace does not apply, and this often a node looks whether its last round has ended."""
+
 KEYS_PER_EXTRA_ROUND_MIN = 64
 """While more records are due, rounds follow without a pause if they may remove this many."""
 
@@ -47,9 +51,12 @@ A group logs it instead, unless it has done so just now, if due records can't be
 
 
 class RecordExpiry:
-    """Removes the expired records of all groups that this node leads, at a limited rate."""
+    """Removes the expired records of all groups that this node leads, at a limited rate while there are clients."""
 
-    def __init__(self, *, engine: Engine, replica_set: ReplicaSet, proposals: Proposals) -> None:
+    def __init__(
+        self, *, engine: Engine, replica_set: ReplicaSet, proposals: Proposals, client_activity: ClientActivity
+    ) -> None:
+        self._client_activity = client_activity
         self._engine = engine
         self._replicas = replica_set.replicas
         self._state_machines = replica_set.state_machines
@@ -67,7 +74,8 @@ class RecordExpiry:
 
     def tick(self, now: float, pending_commands: int) -> None:
         """Propose the removal of records that are due, if it is time for a round. `pending_commands` are the node's."""
-        keys_per_s = KEYS_PER_S_BUSY if pending_commands > len(self._pending) else KEYS_PER_S_IDLE
+        has_commands = pending_commands > len(self._pending)
+        keys_per_s = KEYS_PER_S_BUSY if has_commands else KEYS_PER_S_IDLE
         self._credit += keys_per_s * min(now - self._ticked_at, ROUND_INTERVAL_S)
         self._ticked_at = now
         if self.round_at is not None and now < self.round_at:
@@ -77,6 +85,9 @@ class RecordExpiry:
             self._advance_followers()
         due = self._due_groups(now)
         busy = set(self._pending.values())
+        is_quiet = bool(due) and not has_commands and self._client_activity.is_quiet(now)
+        if is_quiet and not busy:  # one round at a time, so that a new client waits for no more than that
+            self._credit = KEYS_PER_ROUND_MAX
         self._credit = allowed = min(self._credit, KEYS_PER_ROUND_MAX)
         for group, machine in due:
             if group in busy:
@@ -90,12 +101,8 @@ class RecordExpiry:
             if keys or (logs_time and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
                 with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
                     self._propose_removal(replica, keys, log_time_ms)
-        if not due:
-            self.round_at = None
-        elif (busy or self._credit < 1) and allowed >= KEYS_PER_EXTRA_ROUND_MIN:
-            self.round_at = now  # more records may be due: an extra round follows
-        else:
-            self.round_at = now + ROUND_INTERVAL_S
+        may_have_more = bool(busy) or self._credit < 1
+        self.round_at = now + round_pause_s(allowed, may_have_more=may_have_more, is_quiet=is_quiet) if due else None
 
     def _due_groups(self, now: float) -> list[tuple[int, RecordStateMachine]]:
         """The led groups with due records, in their turn. Also collects the credit for new TTLs."""
@@ -131,6 +138,15 @@ class RecordExpiry:
     def _end_command(self, number: int, outcome: "asyncio.Future[Applied]") -> None:
         del self._pending[number]
         outcome.exception()  # the leadership may be lost: then the next leader finds the same keys
+
+
+def round_pause_s(allowed: float, *, may_have_more: bool, is_quiet: bool) -> float:
+    """The pause after a round that has found due records, and was `allowed` to remove this many."""
+    if not may_have_more:
+        return ROUND_INTERVAL_S
+    if is_quiet:
+        return QUIET_ROUND_INTERVAL_S
+    return 0.0 if allowed >= KEYS_PER_EXTRA_ROUND_MIN else ROUND_INTERVAL_S
 
 
 def expiring(machines: Mapping[int, StateMachine], groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:

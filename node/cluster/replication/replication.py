@@ -256,7 +256,9 @@ class Replication:
         self.membership_changes = MembershipChanges(
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
         )
-        self._expiry = RecordExpiry(engine=engine, replica_set=replica_set, proposals=self.proposals)
+        self._expiry = RecordExpiry(
+            engine=engine, replica_set=replica_set, proposals=self.proposals, client_activity=self.client_activity
+        )
         self._outcome_sweeper = OutcomeSweeper(replica_set=replica_set, proposals=self.proposals, publish=publish)
 
     def _make_replica(self, group: int, found: RecoveredReplica, may_vote_from: float) -> Replica[PendingCommand]:

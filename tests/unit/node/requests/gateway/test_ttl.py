@@ -233,6 +233,18 @@ async def test_removals_yield_to_clients(monkeypatch: pytest.MonkeyPatch) -> Non
         assert stored(cluster, Kind.ROW) == 0
 
 
+@pytest.mark.parametrize("has_readers", [False, True])
+@virtual_time
+async def test_removals_are_paced_only_while_there_are_clients(has_readers: bool) -> None:
+    """Clients that only read count too."""
+    async with small_cluster("a") as cluster:
+        for batch in range(3):
+            await cluster.store(*(set_of(b"%d/%d" % (batch, number), 2_000) for number in range(1_000)))
+        cluster.nodes["a"].replication.client_activity.watch(lambda: has_readers)
+        await pass_time(2.6)
+        assert bool(stored(cluster, Kind.ROW)) == has_readers
+
+
 @virtual_time
 async def test_removals_keep_up_with_writes(monkeypatch: pytest.MonkeyPatch) -> None:
     """Even if the node is always busy."""
