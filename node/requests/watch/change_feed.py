@@ -17,8 +17,8 @@ from ...base.runtime.supervisor import Supervisor
 from ...state.statemachine.history import decode_change
 from ..router.router import Router
 from ..router.scatter import Question, Refusals, ask_leaders, ask_node, by_leader
-from .local_history import WAIT_S, LocalHistory
-from .positions import GroupChanges, Positions
+from .local_history import REPLY_BYTES_MAX, WAIT_S, LocalHistory
+from .positions import PAGE_BYTES_MAX, GroupChanges, Positions
 from .selections import Watcher
 
 ROUND_INTERVAL_S = 0.05
@@ -27,6 +27,9 @@ ROUND_INTERVAL_S = 0.05
 REQUEST_TIMEOUT_S = 2 * WAIT_S
 READ_RETRIES_S_MAX = 0.25
 """How long the read of one watcher is retried. The other watchers of its stream wait in the meantime."""
+
+LEADERS_PER_PAGE = PAGE_BYTES_MAX // REPLY_BYTES_MAX
+"""This many full replies fill the page of a watcher."""
 
 WATCHER_WORK = 32
 """The work of telling a watcher that it has changes."""
@@ -119,6 +122,17 @@ class ChangeFeed:
         await ask_leaders(question, groups, deadline=inf, retry_until=self._clock.now() + READ_RETRIES_S_MAX)
         return {group: question.answers[group] for group in question.asked if group in question.answers}
 
+    async def read_page(self, groups: Sequence[int], after: Mapping[int, int]) -> dict[int, GroupChanges]:
+        """Like `read`, for one page of a watcher that is behind. It asks all leaders only if the first have little.
+
+        What does not fit into the page is discarded and read again, which would be most of it in a large cluster.
+        """
+        led = list(by_leader(self.router, groups).values())
+        answers = await self.read([*chain(*led[:LEADERS_PER_PAGE])], after)
+        if led[LEADERS_PER_PAGE:] and size_of(answers) < REPLY_BYTES_MAX:
+            answers |= await self.read([*chain(*led[LEADERS_PER_PAGE:])], after)
+        return answers
+
     async def _run(self) -> None:
         """Keep a request open for each tail, until no tail is used."""
         while True:
@@ -160,6 +174,10 @@ class ChangeFeed:
         finally:
             self.positions.release(groups)
             self._has_idle_tail.set()
+
+
+def size_of(answers: Mapping[int, GroupChanges]) -> int:
+    return sum([change.size for answer in answers.values() for change in answer.changes])
 
 
 def changes_of(answer: GroupHistory, after: int) -> GroupChanges:

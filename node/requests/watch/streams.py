@@ -33,7 +33,7 @@ from ..query.planning.planner import Planner
 from ..query.planning.selection_ranges import equal_values
 from ..router.response_memory import ResponseMemory
 from ..router.retries import isolated_error
-from .change_feed import ChangeFeed
+from .change_feed import ChangeFeed, size_of
 from .positions import GroupChanges
 from .selections import Watcher, fits_token, foreign_token, new_watcher
 from .watcher_turns import AwaitChanges, Hide, ReportProgress, ServeWatcher, StartWatchers, WatcherTurns
@@ -195,8 +195,8 @@ class WatchStream:
             self._watches.rng.shuffle(uncached)  # the first ones may fill the reply
             try:
                 async with self._watches.room.enter() as gathering:
-                    answers = await self._feed.read(uncached, watcher.positions)
-                    gathering.add(sum([change.size for answer in answers.values() for change in answer.changes]))
+                    answers = await self._feed.read_page(uncached, watcher.positions)
+                    gathering.add(size_of(answers))
             except Overloaded:  # there is no room for them; the watcher tries again with its next report of progress
                 answers = {}
         try:

@@ -45,6 +45,10 @@ RENEW_AFTER_MS = 300_000
 HISTORY_BYTES_MAX = 16 * MIB
 """The default size of each group's history. With more, watchers can fall further behind, and snapshots are larger."""
 
+READ_CHANGES_MAX = 64
+READ_BYTES_MAX = 64 * KIB
+"""The limits of one scan of the history. Raising them saves scans, and reads more that a full reply leaves unused."""
+
 STEP_BYTES = 256 * KIB
 """How much one LIMIT_HISTORY deletes. Raising it frees space sooner, and delays the writes behind it for longer."""
 
@@ -378,9 +382,15 @@ class History:
 
     def changes_after(self, revision: int, engine: Reader) -> Iterator[bytes]:
         """The encoded changes, in order; none if the first one is compacted. Raises Damaged."""
-        if revision >= self.compacted:
-            for each in range(revision + 1, self._state.revision + 1):
-                (stored,) = engine.get_many([history_key(self._group, each)])  # `get` would fill the cache
-                if stored is None:
-                    raise Damaged("a change is missing in the history")
+        if revision < self.compacted:
+            return
+        end = history_key(self._group, self._state.revision + 1)
+        while (start := history_key(self._group, revision + 1)) < end:
+            rows = engine.scan(start, end, limit=READ_CHANGES_MAX, bytes_max=READ_BYTES_MAX)
+            if not rows or rows[0][0] != start:
+                raise Damaged("a change is missing in the history")
+            for key, stored in rows:
+                if key != history_key(self._group, revision + 1):
+                    break  # the next scan reports the gap
+                revision += 1
                 yield verify_checksum(stored)

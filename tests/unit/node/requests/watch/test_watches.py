@@ -17,7 +17,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Reply
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.kv_pb2 import CHANGE_KIND_DELETE, CHANGE_KIND_EXPIRE, CHANGE_KIND_SET, SetRequest
 from ringhold.core.wire.watch_token import decode_watch_token
-from ringhold.node.requests.watch import local_history
+from ringhold.node.requests.watch import change_feed, local_history
 from ringhold.node.requests.watch.streams import WatchStream
 from ringhold.node.state.statemachine import history
 from ringhold.node.state.storage.keyspace import Kind, history_key
@@ -202,6 +202,26 @@ async def test_a_watcher_that_is_too_far_behind_is_told(is_followed: bool, monke
         with pytest.raises(Compacted) as refused:
             await watcher.page()
         assert refused.value.details == {"partition": "3", "oldest_version": "2"}
+
+
+@pytest.mark.parametrize("backlog", [1, 200])
+@virtual_time
+async def test_a_watcher_that_catches_up_reads_little_twice(backlog: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Three full replies would exceed a page. A short backlog of all leaders still arrives in one."""
+    async with small_cluster("a", "b", "c") as cluster:
+        watcher = await watch(cluster, prefix=b"")
+        writes = [SetRequest(key=cluster.key_at(node), value=bytes(2 * KIB)) for node in "abc"] * backlog
+        await cluster.store(*writes)
+        decoded: list[bytes] = []
+        watcher.stream.close()
+        await pass_time(7)
+        monkeypatch.setattr(change_feed, "decode_change", lambda it: decoded.append(it) or history.decode_change(it))
+        watcher.connect("b")
+        pages = [await watcher.page()]
+        while sum(map(len, pages)) < len(writes):
+            pages.append(await watcher.page())
+        assert (len(pages) == 1) == (backlog == 1)
+        assert len(writes) <= len(decoded) <= 1.02 * len(writes)
 
 
 @virtual_time

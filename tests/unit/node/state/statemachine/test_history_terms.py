@@ -1,5 +1,7 @@
 """The terms of a history: its time and its size, and that no entry pays for a large one."""
 
+from itertools import islice
+
 import pytest
 from support.record_group import GROUP, START_MS, Group
 from support.rows import set_of
@@ -17,7 +19,8 @@ from ringhold.node.state.statemachine.operations import (
     encode_operation,
     is_valid_operation,
 )
-from ringhold.node.state.storage.keyspace import Kind
+from ringhold.node.state.storage.checksums import Damaged
+from ringhold.node.state.storage.keyspace import Kind, history_key
 
 HOUR_MS = 3_600_000
 DAY = Terms(epoch=5, kept_ms=24 * HOUR_MS, bytes_max=100 * KIB)
@@ -69,6 +72,16 @@ def test_a_history_keeps_the_logged_size_for_the_logged_time() -> None:
     assert temporary_disk_bytes(group.state) >= 100 * KIB
     changes = map(decode_change, group.history.changes_after(40, group.rows))
     assert [(each.key, each.record.version) for each in changes] == [(b"k", version) for version in range(41, 141)]
+
+
+def test_the_changes_before_a_missing_one_are_read() -> None:
+    """No later change takes its place."""
+    group = Recording(70)
+    del group.rows.rows[history_key(GROUP, 5)]
+    changes = group.history.changes_after(0, group.rows)
+    assert [decode_change(each).record.version for each in islice(changes, 4)] == [1, 2, 3, 4]
+    with pytest.raises(Damaged, match="missing"):
+        next(changes)
 
 
 def test_a_lower_size_is_reached_in_steps() -> None:
