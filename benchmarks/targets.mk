@@ -18,7 +18,7 @@ bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BE
 	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks $(BENCH)
 
 .PHONY: performance
-performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: 45 minutes; or STAGES="comparison".
+performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: 50 minutes; or STAGES="comparison".
 	$(call reinstall,bench)
 	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks.manual $(STAGES)
 

@@ -7,7 +7,7 @@ It has three parts, each on one node and on three:
 * `speeds`: the rate of ordinary callers, and the nodes' CPU time for each of their calls.
 
 Each `--baseline` adds a cluster that runs another release, and the rounds alternate between the clusters.
-benchmarks/README.md has the figures.
+benchmarks/README.md describes the loads.
 """
 
 import argparse
