@@ -1,4 +1,4 @@
-"""Reads the changes that lead to a restore point, many files at a time, and checks that each point fits the next.
+"""Reads the changes that lead to a restore point, many files at a time, and checks that each one fits the next.
 
 A *marker* is a number that orders the snapshots of one cluster. A restore point has the changes from its marker
 `since` to its `marker`. A *series* is a directory of restore points, and may have their net effect as *merged* changes.

@@ -153,7 +153,7 @@ def last_stored(destination: BackupDestination) -> StoredSnapshot | None:
         if state.backup and state.backup.journal:
             return stored_base(destination, state.backup)
         if state.point:
-            if not state.bases and not has_later_backup:  # which the next point may continue
+            if not state.bases and not has_later_backup:  # which the next restore point may continue
                 raise BackupDamaged(state.problem)
             return stored_point(point_named(destination, state.point.name).read())
         has_later_backup = True
@@ -247,7 +247,7 @@ class Archiver:
 
     def _warn_of_late_clock(self) -> None:
         """Compare the clock with the destination's. Log time stops in an outage, and shows no clock step there."""
-        with suppress(DestinationFailed):  # points need no date from it, and their writes report any other fault
+        with suppress(DestinationFailed):  # restore points need no date, and their writes report any other fault
             behind_ms = 1000 * self._destination.store.now_s() - now_ms()  # in this order, a delay looks like no step
             if behind_ms > BEHIND_STORE_MS_MAX:
                 self._events.note(
@@ -257,7 +257,7 @@ class Archiver:
                 )
 
     def _can_be_restored(self, point: RestorePoint) -> bool:
-        """Check once per series that no earlier file is lost, which would spoil all points until the next backup."""
+        """Check once per series for a lost file, which would spoil all restore points until the next backup."""
         name = RestorePointId.parse(point.name)
         if name.number or point.previous is None:  # not the first of its series, or directly after its base
             return True
@@ -379,7 +379,7 @@ class Archiver:
 
     def _point_after(self, stored: StoredSnapshot) -> RestorePoint | None:
         """Take and store the restore point after `stored`. None if the journal does not continue from there."""
-        series, self._series = self._series, None  # after a failure it may have a part of a point
+        series, self._series = self._series, None  # after a failure it may have a part of a restore point
         # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
         if series is None or series.is_full:
             series = self._begin_series(stored, series)

@@ -81,7 +81,7 @@ class TimelineReader:
     def read_marker(self, point: RestorePointId) -> None:
         """Read a restore point's marker, which places backups that no head names more exactly than their times do."""
         if point not in self._markers:
-            with suppress(BackupDamaged, FileInArchive, WrongBackupKey):  # raised again if the point is needed
+            with suppress(BackupDamaged, FileInArchive, WrongBackupKey):  # raised again if the restore point is needed
                 self._markers[point] = point_named(self.destination, point.name).read().marker
                 self.timeline = self.timeline_with(self._backups)
 
@@ -142,7 +142,7 @@ class TimelineReader:
             stored = files.stored()
             points = [each for each in points_among(series_id, (each.name for each in stored)) if each <= points[-1]]
             missing = missing_files(points, {each.name for each in stored})
-        series = self._unlisted(series_id)  # a head can change until its first point is stored
+        series = self._unlisted(series_id)  # a head can change until its first restore point is stored
         return replace(
             series,
             head=series.head or self._head_from(points),

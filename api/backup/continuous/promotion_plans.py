@@ -180,7 +180,7 @@ class PromotionPlanner:
                 "new ticket, and give a --wait above the lag of the destination. Omit --ticket only if the source is "
                 "gone and was never unfrozen"
             )
-        # Later points of the same freeze have the same writes, and may lack a token that was revoked since.
+        # Later restore points of the same freeze have the same writes, and may lack a token that was revoked since.
         with suppress(BackupDamaged):  # their files are still arriving; damage that matters is met again
             return self._target_at(standby, destination, LATEST_MS)
         is_past = position.reached_marker > self._ticket.marker
@@ -276,7 +276,7 @@ class PromotionPlanner:
         once_copied = copied if point.marker < position.reached_marker else position.access.tokens
         revoked = once_copied - {each.id for each in present.tokens}
         if self._destination is not None and copied:
-            # Damaged points may be the reason for going back.
+            # Damaged restore points may be the reason for going back.
             readable = readable_points(self._destination, BackupDamaged, WrongBackupKey)
             newest = next((each for each in readable if each.cluster_id == point.cluster_id), point)
             revoked |= copied - {each.id for each in newest.access.tokens}

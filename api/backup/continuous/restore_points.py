@@ -34,7 +34,7 @@ from ..errors import BackupDamaged
 OWN_FILE = re.compile(rf"({SERIES_HEAD}|{RESTORE_POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
 
 MERGED_CHUNK = 999_999_999
-"""The number of the change file with the net effect of a series up to its point."""
+"""The number of the change file with the net effect of a series up to its restore point."""
 
 
 class RestorePointId(NamedTuple):
@@ -145,7 +145,7 @@ class RestorePoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_o
 
     def __post_init__(self) -> None:
         check_partition_count(len(self.segments))
-        if self.since >= self.marker:  # so the points have no circle
+        if self.since >= self.marker:  # so the restore points have no circle
             raise ValueError("the restore point is not later than the one before it")
 
     @property

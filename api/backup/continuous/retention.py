@@ -151,7 +151,7 @@ def problems_of(
         bases = (each.head.base for each in others.values() if each.head and each.id < series.id)
         if is_missing and series.head.base in bases:
             yield f"{previous.name} is missing"
-    yield from (each.hole for each in states if each.hole)  # each names a point that the numbering skips
+    yield from (each.hole for each in states if each.hole)  # each names a restore point that the numbering skips
     yield from series.missing.values()
     yield from (
         f"{b.name} has the number of another restore point" for a, b in pairwise(series.points) if a.number == b.number
@@ -178,7 +178,7 @@ def prunable_series(
     # Only these are listed: a backup of 100 GB has 100,000 files.
     others = list(filter(None, parallel_map(describe_backup, [each for each in directories if not manifests[each]])))
     if any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in others):
-        return []  # any point may continue a backup whose manifest is lost
+        return []  # any restore point may continue a backup whose manifest is lost
     staying = list(filter(None, [*manifests.values(), *(each.manifest for each in others)]))
     if not staying and not others:
         return []

@@ -1,4 +1,4 @@
-"""Writes a series, a directory of restore points: its head, each point with its changes, and last their net effect."""
+"""Writes a series, which is a directory: its head, each restore point with its changes, and last their net effect."""
 
 from threading import Lock
 

@@ -4,7 +4,7 @@ The standby's progress, its *position*, is stored in the cluster mode. Each chan
 counter that works as a fencing token: it locks out every other process, and the late batches of this one. A *marker* is
 a number that orders the source's restore points. The position has three states:
 
-    exact     the records are those of `whole`, the last point applied completely; `exact_point` is then `whole`
+    exact     the records are those of `whole`, the last restore point applied completely; `exact_point` is `whole`
     applying  some records are later than `whole`, up to `reached_marker`; `exact_point` is None
     unknown   `whole` is None, so all records are compared with the source's state
 
@@ -161,7 +161,7 @@ class Standby:
                     changes_since(destination, point, whole.name, whole.marker, changes)
                 self._check_limits(point, changes, observe)
                 return changes
-        # If the base of the point is damaged, the newest intact one before it is used.
+        # If the base of the restore point is damaged, the newest intact one before it is used.
         chain = chain_to(
             TimelineReader(destination), point, self._events.note, check=partial(self._verified, point, observe)
         )

@@ -194,7 +194,7 @@ def why_later_than_named(destination: BackupDestination, backup: BackupManifest,
     except (BackupDamaged, BackupTooNew, WrongBackupKey):  # as after a prune: no other state is there for that time
         return ""
     taken_ms = point.created_ms + backup.log_time_ms - max(each.clock_ms for each in point.segments)
-    # A point gets its time after its snapshot, so `taken_ms` is a little late also if the clocks agree.
+    # A restore point gets its time after its snapshot, so `taken_ms` is a little late also if the clocks agree.
     allowed_ms = at_ms + BEHIND_MS_MAX if at_ms == backup.created_ms else at_ms
     if point.cluster_id != backup.origin.cluster_id or taken_ms <= allowed_ms:
         return ""

@@ -116,7 +116,7 @@ class Timeline:
         return ChosenState(state, following, warnings)
 
     def bases_of(self, point: RestorePointId, backup_id: str | None = None) -> list[Base]:
-        """The backups from which a point can be restored, the best first. Raises BackupError if there is none."""
+        """The backups that a restore point can be restored from, the best first. Raises BackupError for none."""
         state = self.state_of(point)
         if not state.bases:
             earlier = [each for each in self.states[: self.states.index(state)] if each.backup or each.bases]
@@ -333,7 +333,7 @@ class RestorePointLine:
             return proven[0].positions.start, starts
         high = next((span.start for _, head, span in self._spans if head.base >= backup.id), len(self._points))
         before = [each for each in self._spans if each.positions.stop <= high]
-        # The number of points known to precede the backup.
+        # The number of restore points known to precede the backup.
         stored = bisect_right(self._points, RestorePointId.parse(backup.after)) if backup.after else 0
         replaced = [span.stop for _, head, span in before if has_replaced(backup, head.cluster_id, head.base)]
         low = min(high, max([earliest, stored, *replaced]))
@@ -390,5 +390,5 @@ class RestorePointLine:
 
 
 def first_of(series: Series) -> RestorePointId | None:
-    """The point that stands for the beginning of a series. None if that is missing."""
+    """The restore point that stands for the beginning of a series. None if that is missing."""
     return None if series.is_listed and series.points[0].number else series.points[0]
