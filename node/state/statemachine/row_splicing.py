@@ -26,8 +26,12 @@ SIZE_BITS = DERIVED - 1
 SHORT_ENTRY_BYTES_MAX = 0xFE
 """The size word of a derived entry up to this size, 80 00 00 nn, can occur nowhere else in an entry list.
 
-Within an entry, 00 is followed by FF or 01, so two zeros in a row must begin in a size word. In that of an explicit
-entry they come after the terminator's 01, not after 80. And if the second zero begins a name, FF follows as nn.
+So `split_row` knows from these four bytes that an entry begins after them, without walking the list. Within an entry,
+00 is followed by FF or 01, so the first of two zeros in a row is a byte of a size word. It can only be the second byte:
+
+* Before the first byte is the 01 that ends the previous entry, not 80.
+* If it were the third, the second would be 80, and the entry would have at least 8 MiB, far beyond the limits.
+* If it were the fourth, the other zero would begin a name. Then nn would be FF, which this limit excludes.
 """
 
 _read_head = Struct(">cQ8xI").unpack_from  # the kind, the version and the size of the entry list
