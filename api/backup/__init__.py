@@ -5,6 +5,9 @@
     run_restore(other_client, plan_restore(other_client, destination))
 
 Nothing is printed. Messages call the options what the commands of `ringhold backup` call them.
+
+Start at creating.py for a backup, and at restore_plans.py and then restoring.py for a restore. contents.py defines the
+files, and continuous/ has continuous backups and standbys.
 """
 
 from .chains import verify_backup

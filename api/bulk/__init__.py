@@ -6,6 +6,9 @@
 
 Nothing is printed, and no signal handler is installed. Messages call the options what the commands `import` and
 `export` call them. The names are loaded on first use, because the help of every command needs `Format`.
+
+Start at importing.py or exporting.py. formats.py lists the file formats. Each has a reader that yields the rows of
+rows.py, such as csv_rows.py or xlsx.py, and importing.py chooses among them. layout.py says which options fit a format.
 """
 
 from importlib import import_module

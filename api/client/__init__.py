@@ -1,6 +1,9 @@
 """The Python client: `Client` for threads, `AsyncClient` for asyncio. See docs/reference/python.md.
 
 `__all__` is the one list of public names, and `ringhold` offers the same. The modules below this one are private.
+
+Start at _async/client.py, from which _blocking/ is generated. Both leave their decisions to _core/, and connect through
+_transport/. _collections/ is the object mapper. operations.py and results.py have the public types.
 """
 
 from importlib import import_module as _import_module

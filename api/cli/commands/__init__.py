@@ -1,1 +1,1 @@
-"""The subcommands, one module for each group of them."""
+"""The subcommands that are clients of a cluster, one module for each group. Start at records.py for `get` and `set`."""

@@ -1,1 +1,4 @@
-"""`ringhold shell`: runs many commands over one connection. See docs/reference/cli.md."""
+"""`ringhold shell`: runs many commands over one connection. See docs/reference/cli.md.
+
+Start at session.py.
+"""

@@ -1,0 +1,1 @@
+"""The simple interface: Get, Set, Delete and GetByIndex."""

@@ -1,0 +1,1 @@
+"""The protobuf packages `ringhold.*`. Only v1/ is public."""

@@ -1,1 +1,8 @@
-"""Filters on the fields of JSON records, in MongoDB's notation. See docs/reference/query-language.md."""
+"""Filters on the fields of JSON records, in MongoDB's notation. See docs/reference/query-language.md.
+
+Start at parsing.py, which lists the operators and builds the tree of conditions.py. evaluation.py tests records against
+that tree, and patterns.py begins the modules for `$regex`.
+
+Two other packages know the operators: node/requests/query/planning/ finds the index ranges for them, and
+api/client/_collections/ translates them for models.
+"""

@@ -1,1 +1,1 @@
-"""The subcommands, one module for each group of them."""
+"""The subcommands that run, check or repair a node, one module for each group. Start at serve.py."""

@@ -1,1 +1,4 @@
-"""Reads the pages, counts and aggregates of a partition from its rows (pure). See docs/internals/query-execution.md."""
+"""Reads the pages, counts and aggregates of a partition from its rows (pure). See docs/internals/query-execution.md.
+
+Start at queries.py. requests/query/leader/ calls these modules.
+"""

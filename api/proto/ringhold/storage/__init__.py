@@ -1,0 +1,1 @@
+"""The stored messages, by version."""

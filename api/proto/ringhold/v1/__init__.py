@@ -1,1 +1,1 @@
-"""The generated stubs of the public API."""
+"""The definitions of the public API, and their generated stubs. Start at kv.proto."""
