@@ -19,6 +19,7 @@ source_paths = ["ringhold"]
 only_mutate = ["ringhold/node/state/raft/*", "ringhold/node/state/statemachine/*"]
 pytest_add_cli_args_test_selection = [
     "ringhold/tests/unit/node/state/raft", "ringhold/tests/unit/node/state/statemachine",
+    "ringhold/tests/unit/node/state/reading",
 ]
 
 [tool.pytest.ini_options]
