@@ -8,7 +8,7 @@ nothing of it. A response that can't be divided with certainty is dropped. See d
 """
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import Any
+from typing import Any, TypeAlias
 
 from ...api.errors import Overloaded
 from ...api.limits import KIB
@@ -19,6 +19,9 @@ from . import page_token
 from .merge import VALUE_END
 from .positions import criteria_checksum
 from .stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, TTL_BYTES
+
+LookupRequest: TypeAlias = kv_pb2.GetByIndexRequest | queries_pb2.QueryRequest
+LookupResponse: TypeAlias = kv_pb2.GetByIndexResponse | queries_pb2.QueryResponse
 
 LOOKUPS_MAX = 32
 KEY_LOOKUPS_MAX = 60
@@ -65,7 +68,7 @@ class CoalescedLookup:
         return not is_stale and all(field.name in COALESCED_FIELDS for field, _ in self.request.ListFields())
 
 
-def lookup_of(request: Any, scope: Hashable) -> CoalescedLookup | None:
+def lookup_of(request: LookupRequest | kv_pb2.ScanRequest, scope: Hashable) -> CoalescedLookup | None:
     """Wraps a request as a lookup, or returns None if it is not one. Lookups of different `scope` never combine."""
     if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
         return None
@@ -96,7 +99,7 @@ def _filter_lookup_of(request: queries_pb2.QueryRequest, scope: Hashable) -> Coa
     return CoalescedLookup(request=request, shape=shape, value=equality.value, equality=equality)
 
 
-def _serialized_without(request: Any, holder: Any, name: str) -> Hashable:
+def _serialized_without(request: LookupRequest, holder: Any, name: str) -> Hashable:
     """Serializes a request with the field `name` of `holder`, a message within it, left empty."""
     value = getattr(holder, name)
     setattr(holder, name, value[:0])
@@ -128,7 +131,7 @@ def coalesced_request(lookups: Sequence[CoalescedLookup], items_max: int) -> Any
     return request
 
 
-def is_small(response: Any, items: Sequence[Any], lookup_count: int = 1) -> bool:
+def is_small(response: LookupResponse, items: Sequence[Any], lookup_count: int = 1) -> bool:
     """Whether a response is complete, small and cheap, and its node offers coalescing (`join_offer`)."""
     # If the nodes examined more records than they returned, that count could not be divided among the lookups.
     if not response.join_offer or response.next_page_token or response.examined > len(items):

@@ -13,7 +13,7 @@ from collections.abc import Hashable, Sequence
 from typing import Any
 
 from ...api.errors import Overloaded, RingholdError
-from .coalesced_pages import CoalescedLookup, divide, is_small
+from .coalesced_pages import CoalescedLookup, LookupResponse, divide, is_small
 
 COLLECTING_S_MAX = 0.02
 """While a request of its shape is in flight, a group collects lookups for at most this long."""
@@ -112,7 +112,7 @@ class LookupGroup:
         state.in_flight.add(self)
         return self._included
 
-    def accept(self, response: Any, items: Sequence[Any]) -> None:
+    def accept(self, response: LookupResponse, items: Sequence[Any]) -> None:
         """Divides the response among the lookups. If any is left without an answer, coalescing is suspended."""
         if not divide(self._included, response, items):
             self._state.suspended_for = SUSPENSION_AFTER_WASTE
@@ -138,7 +138,7 @@ class LookupGroup:
 
 
 def observe(
-    shapes: dict[Hashable, CoalescingState], lookup: CoalescedLookup, response: Any, items: Sequence[Any]
+    shapes: dict[Hashable, CoalescingState], lookup: CoalescedLookup, response: LookupResponse, items: Sequence[Any]
 ) -> None:
     """Suspends, resumes or starts coalescing for a shape, given the response to a lookup that was sent alone."""
     if (state := shapes.get(lookup.shape)) is not None:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from itertools import chain, islice
 from math import ceil, inf
-from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Final, Literal, TypeAlias
 from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
@@ -21,6 +21,7 @@ from ringhold.core.language.indexes.index_values import IndexValue, encode_index
 from ringhold.core.text.durations import DURATION, NEVER, parse_ttl
 from ringhold.core.wire.commands import REQUEST_ID_PATTERN, request_id_of
 
+from ...requests.gateway.mutations import MutationRequest, MutationResponse
 from ..access.caller import PROXY_HEADERS
 from . import models
 from .call import RestCall, Route
@@ -248,12 +249,12 @@ class ResultJson(models.AnswerModel, kw_only=True):
     error: models.ProblemJson | UnsetType = UNSET
 
 
-def mutation_json(key: bytes, response: Any) -> ResultJson:
+def mutation_json(key: bytes, response: MutationResponse) -> ResultJson:
     existed, number = getattr(response, "existed", UNSET), getattr(response, "number", UNSET)
     return ResultJson(key=json_bytes(key), version=response.version, existed=existed, number=number)
 
 
-async def mutate(call: RestCall, request: Any) -> ResultJson:
+async def mutate(call: RestCall, request: MutationRequest) -> ResultJson:
     response = await call.run(request)
     answer = mutation_json(request.key, response)
     call.headers.append((ANCHOR, str(response.header.log_time_ms)))

@@ -27,9 +27,14 @@ from google.protobuf.message import Message
 
 from ringhold.api.errors import TRANSIENT_ERRORS, RingholdError
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest, GetByIndexResponse
-from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from ringhold.core.wire.coalesced_pages import CoalescedLookup, coalesced_request, lookup_of
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryResponse
+from ringhold.core.wire.coalesced_pages import (
+    CoalescedLookup,
+    LookupRequest,
+    LookupResponse,
+    coalesced_request,
+    lookup_of,
+)
 from ringhold.core.wire.coalescing import CoalescingState, LookupGroup, observe
 from ringhold.core.wire.merge import Match, matches_in
 from ringhold.core.wire.stored_rows import STORED_FORMAT
@@ -39,8 +44,6 @@ from ringhold.ring.access import Permissions, Right
 
 from ..large_queries import QueryWeight
 
-LookupRequest: TypeAlias = GetByIndexRequest | QueryRequest
-LookupResponse: TypeAlias = GetByIndexResponse | QueryResponse
 Request = TypeVar("Request", bound=LookupRequest)
 Response = TypeVar("Response", bound=LookupResponse)
 
