@@ -23,7 +23,7 @@ pytestmark = pytest.mark.exhaustive
 
 WITHOUT_FIRST_DELAY = """
 import runpy, sys
-from ringhold.node.cluster.scrub import scrubber
+from {package} import scrubber
 scrubber.FIRST_PASS_DELAY_S = scrubber.SAVE_INTERVAL_S = 0.5
 del sys.argv[:3]
 runpy.run_module("ringhold", run_name="__main__")
@@ -38,6 +38,8 @@ for first in range(0, 2_000, 200):
 
 
 def scrubbing(node, release, bytes_per_s=50_000):
+    package = "ringhold.node.cluster.scrub" if release is None else "ringhold.node.scrub"
+    node.command_prefix = [sys.executable, "-c", WITHOUT_FIRST_DELAY.format(package=package)]
     node.release = release
     node.environment = {"RINGHOLD_SCRUB_BYTES_PER_S": str(bytes_per_s)}
     return running_nodes([node])
@@ -73,7 +75,6 @@ def rows_of(node):
 def node(tmp_path):
     """A stopped node of 0.4.0 whose scrub is amid its records."""
     (node,) = node_processes(tmp_path, 1, ["--partitions", "1", "--engine", "sqlite"])
-    node.command_prefix = [sys.executable, "-c", WITHOUT_FIRST_DELAY]
     with scrubbing(node, RELEASE_0_4, 0):
         run_old(node, FILL)
     with scrubbing(node, RELEASE_0_4):

@@ -19,7 +19,7 @@ REQUESTS = {
     "AWS": "GET {} HTTP/1.1\r\nHost: 10.0.0.1:50052\r\nConnection: close\r\nAccept-Encoding: gzip, compressed\r\n",
     "Google Cloud": "GET {} HTTP/1.1\r\nHost: 203.0.113.1\r\n",
     "Azure Application Gateway": "GET {} HTTP/1.1\r\nHost: 127.0.0.1\r\n",
-    "Azure Interface Door": "HEAD {} HTTP/1.1\r\nHost: store.example.com\r\nUser-Agent: Edge Health Probe\r\n",
+    "Azure Front Door": "HEAD {} HTTP/1.1\r\nHost: store.example.com\r\nUser-Agent: Edge Health Probe\r\n",
 }
 
 
