@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from ringhold import AsyncClient, Client, Increment, Set, Tls
-from ringhold.core.wire.channels import open_channel
 
 from . import sales
 from .postgresql_drivers import AsyncPostgreSql, PostgreSql
@@ -168,6 +167,8 @@ class Etcd:
 
     def __init__(self, access: Access) -> None:
         from aetcd import rpc
+
+        from ringhold.core.wire.channels import open_channel  # private, so a baseline may have it elsewhere
 
         channel = open_channel(access.addresses[0])
         self._rpc, self._kv, self.close = rpc, rpc.KVStub(channel), channel.close
