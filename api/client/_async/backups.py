@@ -48,7 +48,7 @@ class AsyncBackupCalls:
 
     async def read(
         self,
-        snapshot_id: bytes,
+        instant: bytes,
         partition: int,
         after: bytes = b"",
         prefix: bytes = b"",
@@ -56,18 +56,18 @@ class AsyncBackupCalls:
         timeout: Duration | None = None,
     ) -> pb2.ReadInstantResponse:
         """Returns the page of a partition after a key. Raises Conflict (INSTANT_LOST)."""
-        request = pb2.ReadInstantRequest(instant=snapshot_id, partition=partition, after=after, prefix=prefix)
+        request = pb2.ReadInstantRequest(instant=instant, partition=partition, after=after, prefix=prefix)
         response: pb2.ReadInstantResponse = await self._run(self._core.backup_records(request, timeout))
         return response
 
-    async def keep(self, snapshot_id: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
+    async def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
         """Renews the lease of a snapshot. Raises Conflict (INSTANT_LOST)."""
-        request = pb2.KeepInstantRequest(instant=snapshot_id, lease_ms=lease_ms(lease_s))
+        request = pb2.KeepInstantRequest(instant=instant, lease_ms=lease_ms(lease_s))
         await self._run(self._core.bulk_read(request, timeout))
 
-    async def end(self, snapshot_id: bytes, *, timeout: Duration | None = None) -> None:
+    async def end(self, instant: bytes, *, timeout: Duration | None = None) -> None:
         """Releases a snapshot, unless it has already ended."""
-        await self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=snapshot_id), timeout))
+        await self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=instant), timeout))
 
     async def record(self, backup: pb2.RecordBackupRequest, *, timeout: Duration | None = None) -> None:
         """Reports a completed backup, which the status of the cluster then shows."""

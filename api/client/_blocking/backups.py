@@ -49,7 +49,7 @@ class BackupCalls:
 
     def read(
         self,
-        snapshot_id: bytes,
+        instant: bytes,
         partition: int,
         after: bytes = b"",
         prefix: bytes = b"",
@@ -57,18 +57,18 @@ class BackupCalls:
         timeout: Duration | None = None,
     ) -> pb2.ReadInstantResponse:
         """Returns the page of a partition after a key. Raises Conflict (INSTANT_LOST)."""
-        request = pb2.ReadInstantRequest(instant=snapshot_id, partition=partition, after=after, prefix=prefix)
+        request = pb2.ReadInstantRequest(instant=instant, partition=partition, after=after, prefix=prefix)
         response: pb2.ReadInstantResponse = self._run(self._core.backup_records(request, timeout))
         return response
 
-    def keep(self, snapshot_id: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
+    def keep(self, instant: bytes, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> None:
         """Renews the lease of a snapshot. Raises Conflict (INSTANT_LOST)."""
-        request = pb2.KeepInstantRequest(instant=snapshot_id, lease_ms=lease_ms(lease_s))
+        request = pb2.KeepInstantRequest(instant=instant, lease_ms=lease_ms(lease_s))
         self._run(self._core.bulk_read(request, timeout))
 
-    def end(self, snapshot_id: bytes, *, timeout: Duration | None = None) -> None:
+    def end(self, instant: bytes, *, timeout: Duration | None = None) -> None:
         """Releases a snapshot, unless it has already ended."""
-        self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=snapshot_id), timeout))
+        self._run(self._core.repeatable_change(pb2.EndInstantRequest(instant=instant), timeout))
 
     def record(self, backup: pb2.RecordBackupRequest, *, timeout: Duration | None = None) -> None:
         """Reports a completed backup, which the status of the cluster then shows."""

@@ -254,7 +254,7 @@ def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -
         instant = backups.begin().instant
         assert [each.value for each in records_in_page(backups.read(instant, partition, prefix=b"saved"))] == [b"x"]
         for call in (
-            lambda: other.admin.backups.read(instant, partition),
+            lambda: other.admin.backups.read(instant=instant, partition=partition),
             other.admin.backups.begin,
             lambda: client.get("saved"),
             lambda: backups.prepare_restore([1]),
@@ -262,7 +262,8 @@ def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -
         ):
             with pytest.raises(AccessDenied):
                 call()
-        backups.end(instant)
+        backups.keep(instant=instant)
+        backups.end(instant=instant)
 
     def is_audited() -> bool:
         return any("BeginInstant" in line and "saver" in line for node in nodes for line in node.output.splitlines())
