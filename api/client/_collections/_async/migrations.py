@@ -7,6 +7,7 @@ from ringhold.api.errors import ConditionNotMet, Reason, RingholdError, format_k
 from ringhold.core.language.arguments import Duration, check_seconds, to_bytes
 
 from ..._async import timers
+from ..._async.sender import sender_of
 from ..._core.conflicts import conflict_pauses
 from ..._core.model_mismatch import ModelMismatch
 from ..._transport.channels import now_s
@@ -68,7 +69,7 @@ class AsyncPageMigration:
         for move in [each for each in writes if isinstance(each, ShardMove)]:
             changed += await self._move(move)
         sets = [each for each in writes if isinstance(each, Set)]
-        for batch in batches_of(sets, self._client._sender.core.routing.partition_count):
+        for batch in batches_of(sets, sender_of(self._client).core.routing.partition_count):
             for write, result in zip(
                 batch, await self._client.batch(batch, timeout=self._timeout, raise_on_error=False), strict=True
             ):
