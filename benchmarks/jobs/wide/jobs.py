@@ -1,5 +1,6 @@
 """The jobs of the wide stage. Each prepares the store, times one feature, and checks the result."""
 
+import gc
 import json
 import time
 from collections import Counter
@@ -37,10 +38,13 @@ class Trial:
         self.seconds = 0.0
 
     def timed(self, action: Callable[..., Any], *arguments: Any) -> Any:
+        gc.disable()  # as `timeit` does: a collection would visit all the expected records too
         began = time.perf_counter()
-        result = action(*arguments)
-        self.seconds = time.perf_counter() - began
-        return result
+        try:
+            return action(*arguments)
+        finally:
+            self.seconds = time.perf_counter() - began
+            gc.enable()
 
     def read(self, expected: object, action: Callable[..., Any], *arguments: Any) -> None:
         """A job that changes nothing runs several times, and its median counts."""
