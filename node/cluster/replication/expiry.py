@@ -34,10 +34,7 @@ KEYS_PER_S_IDLE = 1_920
 KEYS_PER_S_BUSY = 160
 """The pace of removals, without and with commands of clients in progress. Each write of a TTL adds a key, so removals
 keep up with any steady load. Raising them frees space faster after many records have expired at once, and takes more
-time from clients."""
-
-QUIET_ROUND_INTERVAL_S = 0.01
-"""While no node has clients, the pace does not apply, and this often a node looks whether its last round has ended."""
+time from clients. While no node has clients, a full round begins in the first tick after the last one has ended."""
 
 KEYS_PER_EXTRA_ROUND_MIN = 64
 """While more records are due, rounds follow without a pause if they may remove this many."""
@@ -101,8 +98,8 @@ class RecordExpiry:
             if keys or (logs_time and log_time_ms - machine.state.log_time_ms >= IDLE_MS_MIN):
                 with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the keys stay due for the next round
                     self._propose_removal(replica, keys, log_time_ms)
-        may_have_more = bool(busy) or self._credit < 1
-        self.round_at = now + round_pause_s(allowed, may_have_more=may_have_more, is_quiet=is_quiet) if due else None
+        has_extra_round = (busy or self._credit < 1) and (is_quiet or allowed >= KEYS_PER_EXTRA_ROUND_MIN)
+        self.round_at = now + (0.0 if has_extra_round else ROUND_INTERVAL_S) if due else None
 
     def _due_groups(self, now: float) -> list[tuple[int, RecordStateMachine]]:
         """The led groups with due records, in their turn. Also collects the credit for new TTLs."""
@@ -138,15 +135,6 @@ class RecordExpiry:
     def _end_command(self, number: int, outcome: "asyncio.Future[Applied]") -> None:
         del self._pending[number]
         outcome.exception()  # the leadership may be lost: then the next leader finds the same keys
-
-
-def round_pause_s(allowed: float, *, may_have_more: bool, is_quiet: bool) -> float:
-    """The pause after a round that has found due records, and was `allowed` to remove this many."""
-    if not may_have_more:
-        return ROUND_INTERVAL_S
-    if is_quiet:
-        return QUIET_ROUND_INTERVAL_S
-    return 0.0 if allowed >= KEYS_PER_EXTRA_ROUND_MIN else ROUND_INTERVAL_S
 
 
 def expiring(machines: Mapping[int, StateMachine], groups: Iterable[int]) -> list[tuple[int, RecordStateMachine]]:
