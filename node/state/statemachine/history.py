@@ -385,7 +385,8 @@ class History:
         if revision < self.compacted:
             return
         end = history_key(self._group, self._state.revision + 1)
-        while (start := history_key(self._group, revision + 1)) < end:
+        while revision < self._state.revision:
+            start = history_key(self._group, revision + 1)
             rows = engine.scan(start, end, limit=READ_CHANGES_MAX, bytes_max=READ_BYTES_MAX)
             if not rows or rows[0][0] != start:
                 raise Damaged("a change is missing in the history")

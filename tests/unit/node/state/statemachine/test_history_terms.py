@@ -84,6 +84,13 @@ def test_the_changes_before_a_missing_one_are_read() -> None:
         next(changes)
 
 
+@pytest.mark.parametrize(("revision", "count"), [(2, 1), (3, 0), (2**64 - 1, 0)])
+def test_no_change_follows_the_latest_revision(revision: int, count: int) -> None:
+    """A request can name any revision, even one whose successor has no key."""
+    group = Recording(3)
+    assert len(list(group.history.changes_after(revision, group.rows))) == count
+
+
 def test_a_lower_size_is_reached_in_steps() -> None:
     """A write in between evicts only what it adds."""
     group, lower = Recording(100), DAY._replace(epoch=6, bytes_max=55 * KIB)
