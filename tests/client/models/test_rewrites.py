@@ -1,6 +1,8 @@
 """An operation that rewrites a record alters no value that it was not asked to change."""
 
+import asyncio
 import json
+from collections import Counter
 from dataclasses import dataclass
 from datetime import datetime, time
 from decimal import Decimal
@@ -212,3 +214,24 @@ async def test_an_index_is_no_reason_to_overwrite_a_newer_enum_member():
             await client.set("o/1", json.dumps(stored))
             await write()
             assert json.loads((await client.get("o/1")).value) == stored | {"email": "ann", "count": 1}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("dry_run", [False, True])
+@virtual_time
+async def test_a_migration_lets_other_tasks_run_within_a_page(dry_run):
+    @dataclass
+    class Item:
+        count: int = 0
+
+    turns, records_by_turn = [], Counter()
+
+    def count(_):
+        if not records_by_turn[len(turns)]:
+            asyncio.get_running_loop().call_soon(turns.append, None)
+        records_by_turn[len(turns)] += 1
+
+    async with client_of() as client:
+        await client.set_many({f"i/{number}": "{}" for number in range(250)})
+        assert (await client.collection(Item, prefix="i/").migrate(count, dry_run=dry_run)).rewritten == 250
+    assert list(records_by_turn.values()) == [100, 100, 50]

@@ -300,7 +300,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         while (page := await records._next_page()) is not None:
             step = AsyncPageMigration(client=self.client, prefix=self.prefix, migration=migration, timeout=timeout)
             if dry_run:
-                step.rehearse(page)
+                await step.rehearse(page)
             else:
                 await step.run(page)
             progress = progress._after(len(page), step.rewritten, step.problems, records.next_page_token)

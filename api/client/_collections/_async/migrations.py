@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.KEY_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""
 
+RECORDS_PER_TURN = 100
+"""After this many records the rest of the application gets a turn. A grown page takes tenths of a second."""
+
 
 class AsyncPageMigration:
     """The migration of one page, which counts the `rewritten` records and collects the `problems`."""
@@ -34,25 +37,27 @@ class AsyncPageMigration:
         self.rewritten = 0
         self.problems: list[RecordProblem] = []
 
-    def rehearse(self, records: Sequence[Record]) -> None:
-        self.rewritten += len(self._writes(records))
+    async def rehearse(self, records: Sequence[Record]) -> None:
+        self.rewritten += len(await self._writes(records))
 
     async def run(self, records: Sequence[Record]) -> None:
         """Rewrites the records. Until the timeout, it reads a record again if another writer has changed it."""
         client, timeout = self._client, self._timeout
         timeout_s = client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
-        changed = await self._store(self._writes(records))
+        changed = await self._store(await self._writes(records))
         deadline, pauses = now_s() + timeout_s, conflict_pauses()
         while changed and now_s() < deadline:
             await timers.sleep(next(pauses))
             present = [each for each in await client.get_many(changed, timeout=timeout) if each is not None]
-            changed = await self._store(self._writes(present))
+            changed = await self._store(await self._writes(present))
         for key in changed:
             self._fail(key, "", f"somebody else has kept changing {format_key(key)}: migrate again")
 
-    def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | ShardMove]:
+    async def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | ShardMove]:
         writes = []
-        for record in records:
+        for number, record in enumerate(records):
+            if number and number % RECORDS_PER_TURN == 0:
+                await timers.sleep(0)
             try:
                 if (write := self._migration.write_for(record)) is not None:
                     writes.append(write)

@@ -23,6 +23,9 @@ if TYPE_CHECKING:
 REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.KEY_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""
 
+RECORDS_PER_TURN = 100
+"""After this many records the rest of the application gets a turn. A grown page takes tenths of a second."""
+
 
 class PageMigration:
     """The migration of one page, which counts the `rewritten` records and collects the `problems`."""
@@ -53,7 +56,9 @@ class PageMigration:
 
     def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | ShardMove]:
         writes = []
-        for record in records:
+        for number, record in enumerate(records):
+            if number and number % RECORDS_PER_TURN == 0:
+                time.sleep(0)
             try:
                 if (write := self._migration.write_for(record)) is not None:
                     writes.append(write)
