@@ -8,6 +8,7 @@ from simulation.test_unique_builds import built, store
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteRangeRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchMatchesRequest
 from ringhold.node.requests.gateway.bulk import delete_filtered, key_pages
 from ringhold.node.requests.query.execution import key_walk
@@ -69,3 +70,19 @@ async def test_many_matches_make_few_commands_and_few_matches_few_pages(commands
             assert len(commands) <= len(keys) // PAGE_KEYS + partitions // 2 + 2
             if sizes[1] > PAGE_KEYS:  # only a delete in index order keeps its first page, from all partitions
                 assert max(map(len, commands[1:])) <= 2
+
+
+@pytest.mark.usefixtures("commands")
+@virtual_time
+async def test_a_filtered_range_delete_reaches_every_partition():
+    """Its token has only a key, so its pages take all partitions at once."""
+    async with cluster(1) as made:
+        partitions = (node := made.node(0)).topology_store.topology.partitions
+        keys = [key for partition in range(partitions) for key in keys_in(partition, partitions, 13)]
+        await store(node, dict.fromkeys(keys, 1))
+        request, counts = DeleteRangeRequest(prefix=b"k", filter='{"a": 1}'), []
+        while not counts or request.page_token:
+            page = await node.gateway.delete_range(request, soon(node))
+            counts.append(page.count)
+            request.page_token = page.next_page_token
+        assert sum(counts) == len(keys)

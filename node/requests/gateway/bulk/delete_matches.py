@@ -107,7 +107,7 @@ class MatchDeletes:
         # After the end of the index, sweep for the records that have moved.
         if sweep is not None and not keys:
             walk = KeyWalk(scatter_gather=self._scatter_gather, selection=selection, deadline=deadline, limits=limits)
-            keys, reached = await walk.next_keys(sweep.as_walk())
+            keys, reached = await walk.next_keys_to_change(sweep.as_walk())
             sweep = None if reached is None else SweepPosition.of(reached)
 
         if not keys and not index_token and sweep is None:

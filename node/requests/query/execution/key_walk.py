@@ -87,7 +87,7 @@ class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
 
 
 class KeyWalk:
-    """One call's part of a walk. Only a walk for a change has `limits`; other pages end where a response does."""
+    """One call's part of a walk. A page has as many keys as `limits` allow, by default as many as fit a response."""
 
     def __init__(
         self,
@@ -106,7 +106,6 @@ class KeyWalk:
         self._sorted = PageLimits(
             min(SORTED_KEYS_MAX, examined_max), scatter_gather.limits.page_bytes_max, examined_max
         )
-        self._is_for_change = limits is not None
         self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
         self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
         """The key prefixes that the selection's matches can have."""
@@ -119,21 +118,21 @@ class KeyWalk:
         """
         clock, groups = self._scatter_gather.router.clock, self._selection.plan.groups
         stop_at = skipping_until(clock, self._deadline)
-        position = start or WalkPosition(0, len(groups))
-        if len(position.last_key) > self._scatter_gather.limits.key_bytes_max:
-            raise page_token.damaged_token()
-        if self._is_for_change:
-            keys, position = await self._fill_page(position, stop_at)
-            return keys, position if position.done < len(groups) else None
+        position = self._checked(start)
         while asked := groups[position.done : position.done + position.span]:
             keys, position = await self._step(asked, position, self._spec)
             if keys or clock.now() >= stop_at:
                 return keys, position if position.done < len(groups) else None
         return [], None
 
-    async def _fill_page(self, position: WalkPosition, stop_at: float) -> tuple[list[bytes], WalkPosition]:
-        """Read until the page is full. The fewer matches the partitions have, the more of them a read takes."""
-        groups, limits = self._selection.plan.groups, self._spec.limits
+    async def next_keys_to_change(self, start: WalkPosition | None) -> tuple[list[bytes], WalkPosition | None]:
+        """Like `next_keys`, but fill the page from few partitions. The caller must keep the whole position.
+
+        The fewer matches the partitions have, the more of them a read takes.
+        """
+        clock, groups, limits = self._scatter_gather.router.clock, self._selection.plan.groups, self._spec.limits
+        stop_at = skipping_until(clock, self._deadline)
+        position = self._checked(start)
         keys: list[bytes] = []
         while asked := groups[position.done : position.done + position.span]:
             start, spec = position, replace(self._spec, limits=room_after(keys, limits))
@@ -148,9 +147,15 @@ class KeyWalk:
             room = room_after(keys, limits)
             # A read returns at least one key, however long it is.
             has_room = room.matches_max and room.bytes_max >= self._scatter_gather.limits.key_bytes_max
-            if (keys and (position.last_key or not has_room)) or self._scatter_gather.router.clock.now() >= stop_at:
+            if (keys and (position.last_key or not has_room)) or clock.now() >= stop_at:
                 break
-        return keys, position
+        return keys, position if position.done < len(groups) else None
+
+    def _checked(self, start: WalkPosition | None) -> WalkPosition:
+        position = start or WalkPosition(0, len(self._selection.plan.groups))
+        if len(position.last_key) > self._scatter_gather.limits.key_bytes_max:
+            raise page_token.damaged_token()
+        return position
 
     async def _step(
         self, groups: Sequence[int], position: WalkPosition, spec: QuerySpec
@@ -239,8 +244,8 @@ async def walk_criteria(
     deadline: float,
     planned: QueryPlan,
 ) -> tuple[list[bytes], WalkPosition | None]:
-    """Run `KeyWalk.next_keys` for a plan, as the `answer` of `Planner.run_criteria`."""
+    """Walk by a plan, as the `answer` of `Planner.run_criteria`. Only a walk for a change has `limits`."""
     walk = KeyWalk(
         scatter_gather=scatter_gather, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits
     )
-    return await walk.next_keys(start)
+    return await (walk.next_keys(start) if limits is None else walk.next_keys_to_change(start))
