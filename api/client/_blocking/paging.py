@@ -90,12 +90,19 @@ def delete_pages(sender: Sender, request: Any, timeout_s: float) -> int:
     try:
         for page in all_pages(sender, request, timeout_s):
             count += page.count
-    except TRANSIENT_ERRORS as error:
-        if getattr(request, "dry_run", False) or not request.page_token:
+    except RingholdError as error:
+        # A collection would repeat the call with another filter, and lose the count.
+        has_lost_index = error.reason == Reason.INDEX_NEEDED and _assumes_indexes(request)
+        is_interrupted = has_lost_index or isinstance(error, TRANSIENT_ERRORS)
+        if not is_interrupted or getattr(request, "dry_run", False) or not request.page_token:
             raise
         message = f"at least {count} records were deleted, and others may be left ({error.reason})"
         raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error
     return count
+
+
+def _assumes_indexes(request: Any) -> bool:
+    return hasattr(request, "criteria") and bool(request.criteria.assumed_indexes)
 
 
 def names_with_entries(sender: Sender) -> list[str]:

@@ -1,6 +1,6 @@
 """The requests and results of declared indexes. An index's *rules* are the version of how it derives entries."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import lru_cache
@@ -83,6 +83,9 @@ class DeclaredIndex:
 IndexListing: TypeAlias = dict[str, DeclaredIndex]
 """The declared indexes by name."""
 
+COVERED_MAX = 4_096
+"""How many results of `QueryPages.read_by` a client remembers. One that it has forgotten costs another listing."""
+
 
 @dataclass(slots=True)
 class RecentIndexes:
@@ -90,10 +93,22 @@ class RecentIndexes:
 
     indexes: tuple[DeclaredIndex, ...] = ()
     due_at_s: float = float("-inf")
+    _covered: set[Hashable] = field(default_factory=set)
+
+    def covers(self, read_by: Hashable) -> bool:
+        """Whether the listing is known to be newer than the index of a page (`QueryPages.read_by`). A scan has none."""
+        return read_by == 0 or read_by in self._covered or any(each.id == read_by for each in self.indexes)
+
+    def note_covered(self, read_by: Hashable) -> None:
+        """Call this once the indexes have been listed after the page."""
+        if len(self._covered) >= COVERED_MAX:
+            self._covered.clear()
+        self._covered.add(read_by)
 
     def forget(self) -> None:
         """Makes the next query look again, after this client has changed an index."""
         self.indexes, self.due_at_s = (), float("-inf")
+        self._covered.clear()
 
 
 def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:

@@ -1,6 +1,6 @@
 """The requests of `query`, and the state between its pages. See docs/guide/queries.md."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
@@ -10,7 +10,8 @@ from ringhold.core.language.arguments import Text, check_bool, check_int, to_byt
 from ringhold.core.language.filters.parsing import filter_text, parse_filter
 from ringhold.core.language.indexes.sort_orders import order_fields
 from ringhold.core.language.indexes.text_times import check_order_of_times
-from ringhold.core.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, is_descending
+from ringhold.core.wire.page_token import HEADER_BYTES
+from ringhold.core.wire.positions import OFFSET_MAX, SORTED_PAGE_ITEMS_MAX, QueryCursor, is_descending, position_in
 from ringhold.core.wire.stored_rows import STORED_FORMAT
 
 from ...errors import InvalidRequest, Reason
@@ -99,6 +100,15 @@ class QueryPages(Pages):
     @property
     def offset(self) -> int:
         return cast("int", self._options["offset"])
+
+    @property
+    def read_by(self) -> Hashable:
+        """Stands for the index of the last page. A user's token is encrypted, and is then specific to the query too."""
+        token = self._first_page_token
+        try:
+            return position_in(token, token[1:HEADER_BYTES], QueryCursor).choice
+        except InvalidRequest:
+            return token
 
     def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
         super().begin(token, key_prefix)

@@ -5,6 +5,7 @@ import operator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
+from functools import partial
 from itertools import product
 from typing import ClassVar
 
@@ -14,6 +15,7 @@ from model.cluster import client_of
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, Index, ModelMismatch, Set
+from ringhold.api.client._async.sender import sender_of
 
 FINE = "2026-01-01T23:59:59.999999900Z"
 CUT = datetime.fromisoformat(FINE)
@@ -149,6 +151,26 @@ async def test_the_zone_of_an_order_can_be_that_of_an_undeclared_index():
         since = {"$date": "2026-01-01", "$zone": "Europe/Berlin"}
         with refusal():
             await shifts.query({"end": {"$gte": since}}, order_by="end", limit=1).exists()
+
+
+@virtual_time
+async def test_the_zone_of_an_order_can_be_that_of_an_index_newer_than_the_listing():
+    @dataclass
+    class Visit:
+        room: str
+        at: datetime
+
+    async with client_of() as client:
+        visits = client.collection(Visit, prefix="v/")
+        await visits.set_many((str(key), Visit("a", each)) for key, each in enumerate(TIMES[1:3]))
+        first = partial(visits.query, {"room": "a"}, order_by="at", limit=1, allow_scan=True)
+        assert await keys_of(first()) == [0]
+        recent = sender_of(client).recent_indexes
+        due_at_s = recent.due_at_s
+        await client.create_index("at", prefix="v/", fields=["room", "at:datetime:zone=Europe/Berlin"])
+        recent.due_at_s = due_at_s  # as if another client had created it
+        with refusal():
+            await keys_of(first())
 
 
 @virtual_time

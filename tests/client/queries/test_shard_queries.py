@@ -13,7 +13,11 @@ from model.cluster import ModelCluster, client_of, replaced
 from model.worlds import World
 from support.virtual_time import virtual_time
 
-from ringhold import Conflict, Index, InvalidRequest
+from ringhold import Conflict, Incomplete, Index, InvalidRequest
+from ringhold.api.client._async.sender import AsyncSender
+from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, QueryRequest
+from ringhold.node.requests.gateway.bulk import key_pages
+from ringhold.node.requests.query.execution import key_walk
 from ringhold.node.requests.query.planning.criteria_planning import check_criteria
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
@@ -218,3 +222,53 @@ async def test_an_assumed_index_costs_no_listing_and_may_be_rebuilt_between_page
         for at in (18, 17, 16):
             await other.rebuild_index("by_device")
             assert int((await anext(query)).key) == at
+
+
+def before_request(monkeypatch, is_meant, action):
+    """Runs `action` once, just before a client sends the first request that `is_meant`."""
+    run, pending = AsyncSender.run, [action]
+
+    async def run_after_action(sender, call):
+        if pending and is_meant(getattr(call, "_request", None)):
+            await pending.pop()()
+        return await run(sender, call)
+
+    monkeypatch.setattr(AsyncSender, "run", run_after_action)
+    return pending
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@virtual_time
+async def test_a_record_that_is_rewritten_after_a_drop_during_the_call_is_found(level, monkeypatch):
+    async with two_clients(level) as (client, other, _):
+        for name, call in CALLS.items():
+            readings = client.collection(IndexedCounted, prefix=f"{name}/", shard_key="device")
+            await readings.ensure_indexes()
+            shard = readings.shard(1)
+            await shard.set_many((str(at), IndexedCounted(device=1, at=at)) for at in range(2))
+            assert (await shard.query(EARLY).explain()).index == "by_device"
+
+            async def drop_and_rewrite(key=shard.key("1")):  # noqa: B008
+                await other.drop_index("by_device")
+                await other.set(key, '{"device": true, "at": 1}')
+
+            pending = before_request(monkeypatch, lambda request: hasattr(request, "criteria"), drop_and_rewrite)
+            assert (name, await call(shard), pending) == (name, 2, [])
+
+
+@virtual_time
+async def test_a_delete_that_loses_its_index_reports_no_smaller_count(monkeypatch):
+    monkeypatch.setattr(key_pages, "KEYS_PER_PAGE_MAX", 2)
+    monkeypatch.setattr(key_walk, "SORTED_KEYS_MAX", 2)
+    async with two_clients(9) as (client, other, _):
+        readings = client.collection(IndexedCounted, prefix="r/", shard_key="device")
+        await readings.ensure_indexes()
+        shard = readings.shard(1)
+        await shard.set_many((str(at), IndexedCounted(device=1, at=at)) for at in range(6))
+
+        def is_later_page(request):
+            return isinstance(request, DeleteByCriteriaRequest | QueryRequest) and request.page_token
+
+        before_request(monkeypatch, is_later_page, lambda: other.drop_index("by_device"))
+        with pytest.raises(Incomplete):
+            await shard.query({"at": {"$lt": 9}}).delete()

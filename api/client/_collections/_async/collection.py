@@ -382,7 +382,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),
             may_match=None if wanted.is_plain else wanted.may_match,
-            through=AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).fetch,
+            through=AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).answer,
         )
 
     @overload

@@ -141,10 +141,10 @@ class AsyncModelSource(AsyncQuerySource):
         order = self._selection.order
         if page is None or not order.times:
             return page
-        if times := await self._indexes.times_of_order(self._selection, self._options.get("timeout")):
+        timeout = self._options.get("timeout")
+        if times := await self._indexes.times_of_order(self._selection, page, self.pages.read_by, timeout):
             may_ascend = order.is_mixed or not order.is_descending
             has_later = may_ascend and bool(self.pages.token_after_page())
-            timeout = self._options.get("timeout")
             await self._indexes.check_order(times, page, self._selection.prefix, has_later=has_later, timeout=timeout)
         return page
 
@@ -305,6 +305,20 @@ class AsyncPlannedPages:
         self._is_unconverted = False  # whether the accepted order is the fallback of `_in_order`
 
     async def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
+        """Fetches a page. It is accepted only at the end, because `run_planned` may discard an answer."""
+        return accept(*await self.answer(send, request, lambda *answer: answer))
+
+    async def answer(self, send: Send, request: QueryRequest, accept: Callable[..., Any]) -> Any:
+        """Like `fetch`, for an `accept` that has no effects and so may be called for a discarded answer."""
+        with_filter = partial(self._with_filter, send, request, accept)
+        if self._accepted is not None and not self._accepted.assumed_indexes:
+            return await with_filter(self._accepted)
+        # After a rebuild of an assumed index, the same filter is accepted with the new id.
+        return await run_planned(self._indexes, self._selection, with_filter, self._timeout, first=self._accepted)
+
+    async def _with_filter(
+        self, send: Send, request: QueryRequest, accept: Callable[..., Any], chosen: PlannedSelection
+    ) -> Any:
         selection = self._selection
 
         def advised(page: Any, *merged: Any) -> Any:
@@ -313,28 +327,22 @@ class AsyncPlannedPages:
             page.warnings[:] = [selection.in_own_terms(each) for each in page.warnings]
             return accept(page, *merged)
 
-        async def with_filter(chosen: PlannedSelection) -> Any:
-            sent = copy_message(request)  # the client's page tokens belong to the original
-            sent.criteria.filter = text = self._filter if chosen is self._accepted else filter_of(chosen)
-            sent.criteria.assumed_indexes[:] = chosen.assumed_indexes
-            if sent.order_by:
-                sent.sort_fields[:] = selection.order.sort_fields
-            try:
-                page = await self._in_order(send, sent, advised if sent.order_by else accept)
-            except Conflict as error:
-                if error.reason != Reason.RECORD_NOT_SORTABLE:
-                    raise
-                raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
-            self._accepted, self._filter = chosen, text
-            return page
+        sent = copy_message(request)  # the client's page tokens belong to the original
+        sent.criteria.filter = text = self._filter if chosen is self._accepted else self._filter_of(chosen, request)
+        sent.criteria.assumed_indexes[:] = chosen.assumed_indexes
+        if sent.order_by:
+            sent.sort_fields[:] = selection.order.sort_fields
+        try:
+            page = await self._in_order(send, sent, advised if sent.order_by else accept)
+        except Conflict as error:
+            if error.reason != Reason.RECORD_NOT_SORTABLE:
+                raise
+            raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
+        self._accepted, self._filter = chosen, text
+        return page
 
-        def filter_of(chosen: PlannedSelection) -> str:
-            return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
-
-        if self._accepted is not None and not self._accepted.assumed_indexes:
-            return await with_filter(self._accepted)
-        # After a rebuild of an assumed index, the same filter is accepted with the new id.
-        return await run_planned(self._indexes, selection, with_filter, self._timeout, first=self._accepted)
+    def _filter_of(self, chosen: PlannedSelection, request: QueryRequest) -> str:
+        return str(request.criteria.filter if chosen is self._selection else chosen.criteria()["filter"])
 
     async def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         """Sends the request. If its order is refused, tries an index that has the fields without their conversions."""
@@ -438,13 +446,22 @@ async def run_planned(
 
     Unless the `first` is given, it suits the recently listed indexes. Those may have changed, so the next suits a new
     listing. A rejected page token may belong to the model's own indexes, which come third.
+
+    Where the nodes may not check the assumed indexes, a read counts only if a listing after it still has them. A call
+    that `writes` can't be taken back, so it assumes none unless the nodes can't serve it otherwise.
     """
     await indexes.before_query(timeout, writes=writes)
     chosen = first or (await indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection)
+    if writes and indexes.needs_confirmation(chosen):
+        chosen = selection
     refused: set[tuple[str | None, tuple[int, ...]]] = set()
     while True:
+        is_final = writes or not indexes.needs_confirmation(chosen)
         try:
-            return await call(chosen)
+            result = await call(chosen)
+            if is_final or await indexes.confirm(chosen, timeout):
+                return result
+            chosen = selection
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise

@@ -383,7 +383,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
             request=request,
             converter=lambda: partial(in_order, copy(selection.order)),
             may_match=None if wanted.is_plain else wanted.may_match,
-            through=PlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).fetch,
+            through=PlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).answer,
         )
 
     @overload

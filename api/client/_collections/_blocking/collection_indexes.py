@@ -1,7 +1,7 @@
 # Written by `make client` from _async/collection_indexes.py: change that module instead.
 """The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -31,7 +31,7 @@ from ...results import Match, Record
 from ..checks import RecordChecker, check_before_write, check_key_types, derived_values, misplacement
 from ..indexes.declarations import check_constraints, indexes_of_model
 from ..indexes.definitions import REBUILD, ModelIndex
-from ..indexes.times import ZonedField, gaps_in_order, ordering_times
+from ..indexes.times import ZonedField, gaps_in_order, has_naive_times, ordering_times
 from ..queries.filters import text_of
 from ..queries.selections import PlannedSelection, indexed_fields
 from ..schema.clock_gaps import SKIPPED, has_gaps
@@ -184,29 +184,46 @@ class CollectionIndexes:
         return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
     def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
-        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails.
-
-        A listed index may have been dropped. So a translation assumes a cached one only if the nodes check that.
-        """
+        """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
         recent = self._sender.recent_indexes
-        cached = selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
-        is_safe = not cached.assumed_indexes or self._sender.core.routing.feature_level >= ASSUMED_INDEXES_LEVEL
-        if now_s() >= recent.due_at_s or not is_safe:
+        if now_s() >= recent.due_at_s:
             if recent.indexes:  # the other calls go on with these meanwhile
                 recent.due_at_s = now_s() + LISTING_AGE_S_MAX
             timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return self.with_present(selection, timeout_s)
-        return cached if is_safe else selection
+        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
-    def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
-        """Returns the order's time fields, each with the zones of its indexes in which the clock skips times."""
+    def needs_confirmation(self, chosen: PlannedSelection) -> bool:
+        """Whether the translation assumes indexes, and some node may not check that they exist."""
+        return bool(chosen.assumed_indexes) and self._sender.core.routing.feature_level < ASSUMED_INDEXES_LEVEL
+
+    def confirm(self, chosen: PlannedSelection, timeout: Duration | None) -> bool:
+        """Whether a new listing shows that the assumed indexes still exist. An id is never used again."""
+        try:
+            self.with_present(chosen, timeout)
+        except TRANSIENT_ERRORS:  # the caller goes on without assuming them
+            return False
+        lasting = {each.id for each in self._sender.recent_indexes.indexes if each.state != "DROPPING"}
+        return lasting.issuperset(chosen.assumed_indexes)
+
+    def times_of_order(
+        self, selection: PlannedSelection, page: Sequence[Match[Record]], read_by: Hashable, timeout: Duration | None
+    ) -> list[ZonedField]:
+        """Returns the order's time fields, each with the zones of its indexes in which the clock skips times.
+
+        `read_by` stands for the index that has served the page. It may be newer than the cached listing.
+        """
         model = self._keys.model
         times = selection.order.times
         found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
         if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
             self.with_recent(selection, timeout)
-            for index in self._undeclared_among(self._sender.recent_indexes.indexes):
+            recent = self._sender.recent_indexes
+            if not recent.covers(read_by) and has_naive_times(times, page):
+                self.with_present(selection, timeout)
+                recent.note_covered(read_by)
+            for index in self._undeclared_among(recent.indexes):
                 zones = [each.zone for each in definition_of(index).fields]
                 pairs = zip(indexed_fields(model, index), zones, strict=True)
                 found += [(field, zone) for field, zone in pairs if field and zone and has_gaps(zone)]

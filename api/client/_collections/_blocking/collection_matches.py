@@ -266,8 +266,10 @@ class Deletion:
             self._delete_all(find)
             if sweep is not None and (can_move or self._has_met_writes):
                 self._delete_missed(find, sweep)
-        except (*TRANSIENT_ERRORS, InDoubt) as error:
-            if not self._has_begun:
+        except RingholdError as error:
+            # After INDEX_NEEDED the call would be repeated with another filter, and lose its count.
+            is_interrupted = error.reason == Reason.INDEX_NEEDED or isinstance(error, (*TRANSIENT_ERRORS, InDoubt))
+            if not (is_interrupted and self._has_begun):
                 raise
             raise self._incomplete(error.reason, dict(error.details)) from error
         if self._has_left_some:

@@ -78,6 +78,10 @@ def gaps_in_order(
                 yield field, gap
 
 
+def has_naive_times(fields: Sequence[FieldDescriptor], page: Sequence[Match[Record]]) -> bool:
+    return any(next(_clock_times(field, page), None) for field in fields)
+
+
 def _clock_times(field: FieldDescriptor, page: Sequence[Match[Record]]) -> Iterator[tuple[Match[Record], datetime]]:
     """Yields the naive times in a page. It reads them as they are stored, so that no validator runs twice."""
     stored = list(product(*(map(paths.unescaped, step.names) for step in field.steps)))
