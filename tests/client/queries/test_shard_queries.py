@@ -272,3 +272,36 @@ async def test_a_delete_that_loses_its_index_reports_no_smaller_count(monkeypatc
         before_request(monkeypatch, is_later_page, lambda: other.drop_index("by_device"))
         with pytest.raises(Incomplete):
             await shard.query({"at": {"$lt": 9}}).delete()
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@virtual_time
+async def test_a_commit_notices_an_unusual_form_after_an_assumed_index_is_dropped(level):
+    """The query reads `any_form`, which accepts `"at": true`. Until it is dropped, `by_device` refuses that."""
+
+    class Labeled(pydantic.BaseModel):
+        __indexes__ = BY_DEVICE
+
+        device: str
+        label: str
+        at: int
+
+    wanted = {"label": "a", **EARLY}
+    async with two_clients(level) as (client, other, _):
+        readings = client.collection(Labeled, prefix="r/", shard_key="device")
+        await readings.ensure_indexes()
+        await client.create_index("any_form", prefix="r/", fields=["device", "label", "at"])
+        shard = readings.shard("d1")
+        await shard.set("0", Labeled(device="d1", label="a", at=0))
+        assert (await shard.query(wanted).explain()).index == "any_form"
+        counts = []
+
+        async def count_and_write(txn):
+            counts.append(await counted(txn.query(wanted)))
+            if len(counts) == 1:
+                await other.drop_index("by_device")
+                await other.set(shard.key("1"), '{"device": "d1", "label": "a", "at": true}')
+            txn.set("total", Labeled(device="d1", label="total", at=counts[-1]))
+
+        await shard.transaction(count_and_write)
+        assert counts == [1, 2]

@@ -10,6 +10,10 @@ one, so the added condition must lose no record that the shard would otherwise r
   (`Criteria.assumed_indexes`).
 
 The same rule decides which conditions of the application can bound the range that is read from the index.
+
+A transaction's commit checks only the index that its query has read, and that is enough. The operand for a converted
+field has that conversion, so it bounds only an index that converts the field too, and so refuses unusual forms itself.
+In any other index the range has all values of the field, and the commit notices a new one.
 """
 
 from collections.abc import Collection, Iterator, Sequence
