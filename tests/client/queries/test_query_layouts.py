@@ -133,7 +133,7 @@ SET_ELSEWHERE = {
     GetByIndexRequest: {**BY_THE_CLIENT, "filtered": "`filter` moves the match there", "hash_tag": "a scope has it"},
     ScanRequest: {**BY_THE_CLIENT, "filtered": "`filter` moves the match there"},
     QueryRequest: {**BY_THE_CLIENT, "sort_id": "the route through the client sets it"},
-    Criteria: {"prefix": "a scope has it", "hash_tag": "a scope has it"},
+    Criteria: {"prefix": "a scope has it", "hash_tag": "a scope has it", "assumed_indexes": "a collection sets it"},
     AggregateRequest: dict.fromkeys(["criteria", "aggregation", "page_token"], "`client.aggregate` sets it"),
 }
 """The fields that no selection or option has, with the reason."""
