@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from ...core.text.addresses import parse_address
 from ...core.text.connection_failures import CANNOT_CONNECT, IS_HTTP_PORT, REFUSES_CONNECTIONS, endpoint_advice
-from ..client._transport.dialer import Dialer
+from ...core.wire.dialer import Dialer
 from ..errors import Reason, Unavailable
 
 if TYPE_CHECKING:

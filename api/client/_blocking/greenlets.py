@@ -10,8 +10,9 @@ from typing import Any
 
 import grpc
 
+from ringhold.core.wire.dialer import LOOKUPS_MAX
+
 from .._transport.channels import Stubs
-from .._transport.dialer import LOOKUPS_MAX
 
 THREADS_FOR_OTHERS = 10
 """The default size of gevent's pool of threads, which also resolves names."""

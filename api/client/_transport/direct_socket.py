@@ -14,6 +14,7 @@ from google.rpc.status_pb2 import Status
 
 from ringhold.core.host.forks import FORKS
 from ringhold.core.text.addresses import Address
+from ringhold.core.wire.dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 from ringhold.core.wire.frames import (
     HEAD,
     PONG,
@@ -34,7 +35,6 @@ from ...limits import KIB, MIB
 from .._core.calls import AttemptFailed, Event, ResponseReceived
 from .._core.routing import KnownNode, Metadata
 from .channels import METHODS, now_s
-from .dialer import READ_BYTES, Dialer, shut_down, wait_for_socket
 
 HELLO_BYTES_MAX = 64 * KIB
 RESPONSE_BYTES_MAX = 64 * MIB

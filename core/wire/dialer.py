@@ -24,11 +24,10 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, NamedTuple, TypeVar
 
-from ringhold.core.host.forks import FORKS
-from ringhold.core.host.system import WAIT_S_MAX, now_s
-from ringhold.core.text.addresses import is_ip
-
 from ...limits import KIB
+from ..host.forks import FORKS
+from ..host.system import WAIT_S_MAX, now_s
+from ..text.addresses import is_ip
 
 Result = TypeVar("Result")
 
