@@ -47,5 +47,5 @@ def test_no_other_module_uses_what_a_system_lacks() -> None:
     """They call core/host/system.py."""
     lacking = re.compile(r"os\.(fsync|fdatasync|posix_fallocate|fchmod)\(|time\.CLOCK_|import fcntl|pthread_sigmask\(")
     root = Path(ringhold.__file__).parent
-    modules = [path for folder in ("api", "gossip", "node") for path in (root / folder).rglob("*.py")]
+    modules = [path for folder in ("api", "core", "gossip", "node") for path in (root / folder).rglob("*.py")]
     assert [path.name for path in modules if lacking.search(path.read_text())] == ["system.py"]

@@ -239,8 +239,8 @@ def test_limits_follow_the_budget(tmp_path, monkeypatch, budget_mib, descriptors
 
 OF_THE_RELEASE = """
 import pathlib, sys
-from ringhold.node.state.storage.engine import WriteBatch
-from ringhold.node.state.storage.rocksdb import RocksdbEngine
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.rocksdb import RocksdbEngine
 engine = RocksdbEngine(pathlib.Path(sys.argv[1]))
 print(engine.scan(b"", b"z", limit=9))
 engine.write(WriteBatch({b"b": b"release"}))

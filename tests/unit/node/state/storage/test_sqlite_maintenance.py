@@ -164,7 +164,7 @@ async def test_release_of_format_2_uses_the_file_until_format_3(tmp_path: Path, 
         engine.write(WriteBatch({b"new": bytes(5_000)}, [(b"large-01", b"large-99")]))
         await finish_maintenance(engine)
     program = (
-        "import pathlib, sys; from ringhold.node.state.storage import sqlite, engine\n"
+        "import pathlib, sys; from ringhold.node.storage import sqlite, engine\n"
         "rows = sqlite.SqliteEngine(pathlib.Path(sys.argv[1]))\n"
         "print([(key, len(value)) for key, value in rows.scan(b'', b'z', limit=9)])\n"
         "rows.write(engine.WriteBatch({b'large-00': None, b'old': bytes(3000)})); rows.close()"
