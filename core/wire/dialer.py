@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Any, NamedTuple, TypeVar
 
-from ...limits import KIB
+from ...api.limits import KIB
 from ..host.forks import FORKS
 from ..host.system import WAIT_S_MAX, now_s
 from ..text.addresses import is_ip
