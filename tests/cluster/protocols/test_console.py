@@ -468,7 +468,7 @@ def test_wrong_input_is_explained(served: Served, request_line: str, fields: str
 @pytest.mark.long
 def test_without_a_quorum_only_those_who_may_see_the_cluster_learn_of_its_nodes(tmp_path: Path) -> None:
     """Its quotas are not shown, because the permission to see them may have been revoked."""
-    with running_nodes(node_processes(tmp_path, 2, ["--partitions", "2", "--replication-factor", "2"])) as nodes:
+    with running_nodes(node_processes(tmp_path, 3, ["--partitions", "2"])) as nodes:
         with Client(nodes[0].grpc, timeout=60) as client:
             client.admin.set_quota("secret/", 1_000)
             token = client.admin.create_user("root", roles=["admin"])
@@ -477,11 +477,12 @@ def test_without_a_quorum_only_those_who_may_see_the_cluster_learn_of_its_nodes(
             nobody.sign_in(client.admin.create_user("nobody"))
         root.sign_in(token)
         assert "secret/" in root.get("").text
-        nodes[1].kill()
+        for node in nodes[1:]:  # with two nodes, the survivor might be the only voter of the system group
+            node.kill()
         wait_until(lambda: "refuses all requests" in root.get("").text, "the access rules are outdated")
         shown = root.get("")
         assert (shown.status, "secret/" in shown.text, "ringhold node" in shown.text) == (200, False, False)
-        assert all(part in shown.text for part in ("does not answer: node-2", "Keys unknown", "node-1 running"))
+        assert all(part in shown.text for part in ("2 nodes do not answer: node-", "Keys unknown", "node-1 running"))
         refused = nobody.get("records")
         assert ("User root Sign out" in shown.text, "User nobody Sign out" in refused.text) == (True, True)
         assert (refused.status, links_of(refused).keys() & {"Overview", "Access", "New record"}) == (503, set())
