@@ -7,7 +7,7 @@
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # Until there is a user, only `docker exec` gets in, and with RINGHOLD_TRUST=host also the clients on a Linux host.
 # For other machines, follow docs/operate/docker.md, "Serve other machines".
-# The base image can be any Debian or Ubuntu image with Python 3.11 to 3.14, pip and venv.
+# The base image can be any Debian or Ubuntu image with Python 3.14, pip and venv.
 # Ringhold also runs on Python 3.15, but the image includes RocksDB, whose binding rocksdict has no wheel for it.
 
 ARG BASE_IMAGE=python:3.14-slim

@@ -1,5 +1,5 @@
 # One command per need, the same on a laptop and in CI. Each makes the virtual environment that it uses below .venv/
-# and needs Python >= 3.11, git, make, bash and pip's index, nothing else; a change of PYTHON, setup.cfg or
+# and needs Python >= 3.14, git, make, bash and pip's index, nothing else; a change of PYTHON, setup.cfg or
 # pyproject.toml rebuilds the environments. Checks and tests run against the built wheel, never against the clone itself.
 
 # `make help` and `make demo` also work on macOS: with make 3.81, which ignores .SHELLFLAGS, bash 3.2 and BSD sed.
@@ -53,7 +53,7 @@ test: installed ## Lint, types and the quick tests: about five minutes.
 	exit $$status
 
 .PHONY: ci
-ci: ## What CI runs: make test, the long tests and three versions of Python: about 22 minutes.
+ci: ## What CI runs: make test, the long tests, and a few on the newest Python: about 20 minutes.
 	.ci/run
 
 .PHONY: test-all

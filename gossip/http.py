@@ -242,7 +242,7 @@ class HttpGossipTransport:
             return await self._send(address, route, body, answer_bytes_max)
         except ClientConnectorError:
             raise
-        except (ServerDisconnectedError, ClientOSError):
+        except ServerDisconnectedError, ClientOSError:
             return await self._send(address, route, body, answer_bytes_max)
 
     async def _send(self, address: str, route: str, body: bytes, answer_bytes_max: int) -> bytes | None:

@@ -26,10 +26,10 @@ RING_MODULES = {"__init__", "access", "feature_levels", "hashing", "node", "topo
 
 SAME_REQUIREMENTS = {"cryptography", "msgspec", "regex", "typing-extensions", "tzdata", "xxhash"}
 WIDER_REQUIREMENTS = [
-    "googleapis-common-protos>=1.63",
-    "grpcio>=1.62.3",
-    "grpcio-status>=1.62.3",
-    "protobuf>=4.25.1,<8",
+    "googleapis-common-protos>=1.70",
+    "grpcio>=1.75.1",
+    "grpcio-status>=1.75.1",
+    "protobuf>=6.31.1,<8",
 ]
 """The lower bounds are the versions of the generator in scripts/proto.py. `make dist-test` runs both ends."""
 

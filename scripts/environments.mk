@@ -3,8 +3,8 @@
 
 # The first that runs, is new enough and can make environments; a name on PATH alone says nothing of the three.
 # Python 3.15 comes last, because it lacks RocksDB.
-INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 python3.11 python3.15; do \
-	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
+INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.15; do \
+	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 14))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 ENVIRONMENT_PYTHON = $(INTERPRETER)
 PYTHON_STAMP := .venv/made-with-$(lastword $(if $(INTERPRETER),$(shell $(INTERPRETER) --version)))
@@ -86,8 +86,8 @@ TIERS_OF_CI := -m "not exhaustive"
 ALL_TIERS := -m ""
 
 $(PYTHON_STAMP):
-	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \
-		"python3-venv); neither $(PYTHON) nor python3.11 to python3.15 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
+	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.14 or newer with its venv module (Debian: apt install" \
+		"python3-venv); none of $(PYTHON), python3.14 and python3.15 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
 	mkdir -p .venv
 	rm -f .venv/made-with-*
 	touch $@

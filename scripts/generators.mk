@@ -27,7 +27,7 @@ openapi: installed ## Write api/openapi.json from the routes and models in node/
 .PHONY: constraints
 constraints: .venv/checks/ready ## Renew constraints.txt with the newest versions of all dependencies.
 	mkdir -p build && echo pyarrow >build/overrides.txt
-	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-header --no-annotate \
+	$(CHECKS)/uv pip compile --quiet --upgrade --universal --python-version 3.14 --no-header --no-annotate \
 		--overrides build/overrides.txt \
 		--all-extras --group pyproject.toml:test --group pyproject.toml:lint --group pyproject.toml:bench \
 		--group pyproject.toml:mutants --group pyproject.toml:fuzz --group pyproject.toml:openapi \

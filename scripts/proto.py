@@ -1,8 +1,8 @@
 """Writes the generated protobuf and gRPC stubs. With `--check`, only reports whether they are up to date.
 
-Generated code needs a protobuf and a grpcio that are at least as new as its generator, and later generators make it
-check this at import. So the generator is as old as the lower bounds in ringhold-client/setup.py, and has an environment
-of its own. It has wheels only up to Python 3.12. Without such a Python the check uses a later generator, and compares
+Generated code needs a protobuf and a grpcio that are at least as new as its generator, and checks this when it is
+imported. So the generator is as old as the lower bounds in ringhold-client/setup.py, and has an environment
+of its own. It has wheels only up to Python 3.14. Without such a Python the check uses a later generator, and compares
 only the contract in the stubs, which is the same from both.
 """
 
@@ -17,19 +17,19 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 PROTO = ROOT / "api" / "proto"
 PACKAGE = "ringhold/api/proto"
-GENERATOR = "grpcio-tools==1.62.3"
-GENERATOR_PYTHONS = ("python3.11", "python3.12")
+GENERATOR = "grpcio-tools==1.75.1"
+GENERATOR_PYTHON = "python3.14"
 LATER_GENERATOR = "grpcio-tools==1.86.1"
 ENVIRONMENT = ROOT / ".venv-proto"
 
 
 def suitable_interpreter() -> str | None:
     """One that can install the generator. A name on the PATH may be a shim that does not run."""
-    if f"python3.{sys.version_info.minor}" in GENERATOR_PYTHONS:
+    if f"python3.{sys.version_info.minor}" == GENERATOR_PYTHON:
         return sys.executable
-    for found in filter(None, map(shutil.which, GENERATOR_PYTHONS)):
-        if subprocess.run([found, "-c", "import ensurepip"], capture_output=True, check=False).returncode == 0:
-            return found
+    found = shutil.which(GENERATOR_PYTHON)
+    if found and subprocess.run([found, "-c", "import ensurepip"], capture_output=True, check=False).returncode == 0:
+        return found
     return None
 
 
@@ -38,7 +38,7 @@ def environment_with(generator: str, interpreter: str) -> Path:
     python, ready = ENVIRONMENT / "bin" / "python", ENVIRONMENT / f"ready-{generator}"
     if not ready.exists():
         subprocess.run([interpreter, "-m", "venv", "--clear", str(ENVIRONMENT)], check=True)
-        subprocess.run([str(python), "-m", "pip", "install", "-q", generator, "setuptools<81"], check=True)
+        subprocess.run([str(python), "-m", "pip", "install", "-q", generator], check=True)
         ready.touch()
     return python
 
@@ -83,7 +83,7 @@ def main() -> int:
     elif is_check:
         python, compared = environment_with(LATER_GENERATOR, sys.executable), contract_in
     else:
-        sys.exit(f"writing the stubs needs {' or '.join(GENERATOR_PYTHONS)} on the PATH")
+        sys.exit(f"writing the stubs needs {GENERATOR_PYTHON} on the PATH")
     with tempfile.TemporaryDirectory() as folder:
         target = Path(folder)
         places = {path: PROTO / path.relative_to(target / PACKAGE) for path in generate(python, target)}

@@ -21,7 +21,7 @@ PLATFORMS = (
 )
 """See "Supported platforms" in docs/reference/python.md. On musl, protobuf's pure-Python wheel is sufficient."""
 MACOS_VERSION = "14.0"
-PYTHON_VERSIONS = ("3.11", "3.15")
+PYTHON_VERSIONS = ("3.14", "3.15")
 """The oldest and the newest."""
 PURE_SOURCE = "sqlitedict"
 """It has no wheel at all, but is plain Python."""

@@ -137,9 +137,7 @@ def pytest_unconfigure() -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_fixture_setup(
-    fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
-) -> Generator[None, Any, None]:
+def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest) -> Generator[None, Any]:
     """Wraps every fixture's setup. Redirects the backends once the cluster runs, also if a project overrides it."""
     if fixturedef.argname == SESSION_CLUSTER:
         outcome = yield
@@ -157,7 +155,7 @@ def pytest_fixture_setup(
         yield from set_up_wider_fixture(fixturedef)
 
 
-def set_up_wider_fixture(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any, None]:
+def set_up_wider_fixture(fixturedef: pytest.FixtureDef[object]) -> Generator[None, Any]:
     """Sets up a fixture of wider scope. If it uses the test cluster, so does its teardown, whichever test runs last."""
     name = fixturedef.argname
     if REDIRECTION.cluster is not None and (REDIRECTION.is_wanted or SESSION_CLUSTER in fixturedef.argnames):

@@ -100,16 +100,16 @@ test-properties: installed ## The properties with more examples, which are new i
 
 # The newest such Python of another version. pyenv puts only its selected versions on the PATH.
 OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_info[1])'); \
-	for minor in 15 14 13 12 11; do [ $$minor = $$own ] || \
+	for minor in 15 14; do [ $$minor = $$own ] || \
 		for name in python3.$$minor "$$(pyenv root 2>/dev/null)"/versions/*/bin/python3.$$minor; do \
 			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
 .PHONY: test-other-python
-test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.13).
+test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.15).
 	$(call reinstall,other-python)
 	$(call pytest_in,other-python) $(SIDE_BY_SIDE) $(OTHER_PYTHON_TESTS)
 
-.venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.11 or newer \
+.venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.14 or newer \
 	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))
 
 test_versions = $(call reinstall,$(1)) && \
@@ -121,7 +121,7 @@ test-lowest: .venv/lowest/ready ## Unit and property tests with the oldest depen
 
 # The oldest dependencies have no wheels for the newest Python, so they get the one that generates the stubs.
 OLD_PYTHON ?= $(shell $(INTERPRETER) -c 'from scripts.proto import suitable_interpreter as find; print(find() or "")')
-.venv/lowest/ready: ENVIRONMENT_PYTHON = $(or $(OLD_PYTHON),$(error The oldest dependencies need Python 3.11 or 3.12 \
+.venv/lowest/ready: ENVIRONMENT_PYTHON = $(or $(OLD_PYTHON),$(error The oldest dependencies need Python 3.14 \
 	on the PATH. Or name one: make OLD_PYTHON=...))
 
 .PHONY: test-newest
@@ -139,7 +139,7 @@ mutants: .venv/mutants/ready ## Small changes to raft/ and statemachine/ that no
 .PHONY: fuzz
 fuzz: .venv/fuzz/ready ## Look for input that no decoder handles, a minute each (make fuzz FUZZ="--seconds 600 --target topologies").
 	$(call reinstall,fuzz)
-	cd tests && ../.venv/fuzz/bin/python -m fuzz $(if $(DOSE),--only-findings) $(FUZZ)
+	cd tests && "$(CURDIR)"/.venv/fuzz/bin/python -m fuzz $(if $(DOSE),--only-findings) $(FUZZ)
 
 # Atheris has no wheel for the newest Python.
 .venv/fuzz/ready: ENVIRONMENT_PYTHON = $(or $(OLD_PYTHON),$(INTERPRETER))
@@ -158,56 +158,56 @@ lost-disks-test: installed ## Follow the runbook after every combination of lost
 
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the directories and backups that tests/releases/fixtures lacks.
-	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters
-	cd tests && ../$(CHECKS)/python -m releases.local_directory
-	cd tests && ../$(CHECKS)/python -m releases.unfinished_work
-	cd tests && ../$(CHECKS)/python -m releases.stored_backups
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m releases.stopped_clusters
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m releases.local_directory
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m releases.unfinished_work
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m releases.stored_backups
 
 .PHONY: surface
 surface: installed ## Record what the last release offers to programs (make surface RELEASE=COMMIT).
-	cd tests && ../$(CHECKS)/python -m surface $(RELEASE)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m surface $(RELEASE)
 
 .PHONY: public-names
 public-names: installed ## Write the list of public Python names, after you have decided on a new one.
-	cd tests && ../$(CHECKS)/python -m surface.public_names
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m surface.public_names
 
 .PHONY: sim
 sim: installed ## The simulator over the first SEEDS seeds, or over new ones for a time (make sim MINUTES=60).
 ifeq ($(MINUTES),)
 	$(PYTEST) --first-seed=$(FIRST_SEED) --seeds=$(SEEDS) tests/simulation/test_seeds.py
 else
-	cd tests && ../$(CHECKS)/python -m simulation --minutes $(MINUTES) $(SIM)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m simulation --minutes $(MINUTES) $(SIM)
 endif
 
 .PHONY: sim-bugs
 sim-bugs: installed ## Plant each known bug; print the first seed of the simulator that detects it.
-	cd tests && ../$(CHECKS)/python -m simulation bugs
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m simulation bugs
 
 .PHONY: sim-crashes
 sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation crashes $(SIM)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m simulation crashes $(SIM)
 
 .PHONY: sim-transactions
 sim-transactions: installed ## Crash each party of a transaction at every step, in the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation transaction-crashes $(SIM)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m simulation transaction-crashes $(SIM)
 
 .PHONY: sim-links
 sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
-	cd tests && ../$(CHECKS)/python -m simulation links $(SIM)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m simulation links $(SIM)
 
 .PHONY: power
 power: installed ## Cut the power on recordings of both engines: CUTS times on each (make power CUTS=20000).
-	cd tests && ../$(CHECKS)/python -m power --cuts $(CUTS)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m power --cuts $(CUTS)
 
 .PHONY: durability
 durability: installed ## Kill nodes under load and check every acknowledged write: ROUNDS rounds on each engine.
-	cd tests && ../$(CHECKS)/python -m chaos.durability --engine sqlite --rounds $(ROUNDS)
-	cd tests && ../$(CHECKS)/python -m chaos.durability --engine rocksdb --rounds $(ROUNDS)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m chaos.durability --engine sqlite --rounds $(ROUNDS)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m chaos.durability --engine rocksdb --rounds $(ROUNDS)
 
 .PHONY: chaos
 chaos: installed ## Network faults and hostile connections, on a real cluster; needs root (make chaos CHAOS="--help").
-	cd tests && ../$(CHECKS)/python -m chaos $(CHAOS)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m chaos $(CHAOS)
 
 .PHONY: runbooks-test
 runbooks-test: installed ## Run the deployment guide and the maintenance runbooks as printed; needs root (RUNBOOKS="add heal").
-	cd tests && ../$(CHECKS)/python -m runbooks $(RUNBOOKS)
+	cd tests && "$(CURDIR)"/$(CHECKS)/python -m runbooks $(RUNBOOKS)

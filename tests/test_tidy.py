@@ -467,12 +467,11 @@ INTERNALS = {
 }
 """Files that rely on private or undocumented parts of a dependency."""
 EXTENDS_ASYNCIO = {
-    "node/base/runtime/eager_task.py",
     "node/base/runtime/event_loop.py",
     "node/server/http_connections.py",
     "node/server/tls_connections.py",
 }
-"""The first does so only on Python 3.11, and the second has a fallback. Tests with TLS cover the others."""
+"""The first has a fallback. Tests with TLS cover the others."""
 USES_OWN_INTERNALS = {
     "core/language/aggregates/results.py",
     "core/host/redirects.py",
@@ -580,10 +579,11 @@ def test_ci_runs_the_same_commands() -> None:
 
 
 def test_ci_covers_the_oldest_and_the_newest_python() -> None:
-    """The long tests need a third version, which has RocksDB. The workflow provides all three."""
+    """The oldest has RocksDB, and is the one in .python-version. The workflow provides both."""
     supported = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
     used = re.findall(r"\(find_python (.+)\)", (ROOT / ".ci" / "run").read_text())
-    assert used == [supported[0], "{}.{}".format(*ROCKSDB_PYTHON_MAX), supported[-1]]
+    assert used == [supported[0], supported[-1]]
+    assert used[0] == "{}.{}".format(*ROCKSDB_PYTHON_MAX) == (ROOT / ".python-version").read_text().strip()
     workflow = (ROOT / ".github" / "workflows" / "ci.yml").read_text()
     assert re.findall(r"^ +(3\.\d+)$", workflow, re.MULTILINE) == used
 

@@ -23,7 +23,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.15"] # constraints.txt has other versions of some packages for each
+        python: ["3.14", "3.15"] # only the first has RocksDB
     steps:
       - uses: actions/checkout@v6
         with:

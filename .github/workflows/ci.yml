@@ -28,7 +28,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
-            3.11
             3.14
             3.15
       - name: Run .ci/run as root, because tests mount disks and create namespaces

@@ -257,7 +257,7 @@ def begin_backup(
         files = destination.backup(backup_id)
         files.write_document(BEGUN, manifest)
         files.write_document(PROGRESS, saved)
-    except (BackupError, RingholdError, KeyboardInterrupt):
+    except BackupError, RingholdError, KeyboardInterrupt:
         LeasedSnapshot(client, begun.instant).end()
         if options.begins_journal:
             with suppress(RingholdError):  # its lease ends it
@@ -401,7 +401,7 @@ class BackupWriter:
         except (BackupDamaged, FileInArchive) as error:
             self._snapshot.end()
             raise ParentUnreadable(error) from error
-        except (RingholdError, KeyboardInterrupt):
+        except RingholdError, KeyboardInterrupt:
             self._files.write_document(PROGRESS, self._saved)
             raise
         manifest = self._finish()

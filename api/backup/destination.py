@@ -121,7 +121,7 @@ class BackupDestination:
                 if backup.read(INVENTORY) is not None:
                     return
                 backup.read(PROGRESS)
-            except (BackupDamaged, BackupTooNew, FileInArchive):  # the backup before it decides
+            except BackupDamaged, BackupTooNew, FileInArchive:  # the backup before it decides
                 continue
             except WrongBackupKey as error:
                 raise WrongBackupKey(

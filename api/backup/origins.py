@@ -28,7 +28,7 @@ def readable_manifest(backup: BackupFiles) -> BackupManifest | None:
     """None if the backup can't be restored. An archived one can, so it raises FileInArchive."""
     try:
         return backup.manifest()
-    except (BackupDamaged, BackupTooNew):  # `list` reports it
+    except BackupDamaged, BackupTooNew:  # `list` reports it
         return None
 
 
@@ -65,7 +65,7 @@ def may_have_made(destination: BackupDestination, manifest: BackupManifest, begu
     partitions = begun.partitions
     try:
         segments = destination.backup(manifest.id).inventory().segments
-    except (BackupDamaged, FileInArchive, WrongBackupKey):  # only the manifest is known
+    except BackupDamaged, FileInArchive, WrongBackupKey:  # only the manifest is known
         return not manifest.records or any(each.keys for each in partitions)
     if len(segments) != len(partitions):
         return False

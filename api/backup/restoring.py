@@ -52,7 +52,7 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
     except KeyboardInterrupt as error:
         raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
-    except (RestoreRefused, RestoreSuperseded):
+    except RestoreRefused, RestoreSuperseded:
         raise
     except BackupError as error:
         if isinstance(error, BackupDamaged):  # then there may be nothing to resume

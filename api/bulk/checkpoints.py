@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -50,17 +50,14 @@ class ExportPosition(msgspec.Struct):
         return self.next_segment == self.segments and not self.last_keys
 
 
-Position = TypeVar("Position", ImportPosition, ExportPosition)
-
-
-class Checkpoint(msgspec.Struct, Generic[Position]):
+class Checkpoint[Position: (ImportPosition, ExportPosition)](msgspec.Struct):
     """The content of the file, as JSON."""
 
     task: dict[str, str]
     position: Position
 
 
-class CheckpointFile(Generic[Position]):
+class CheckpointFile[Position: (ImportPosition, ExportPosition)]:
     """A checkpoint on disk. `task` has all that must be the same for a resumption, by the names that messages use."""
 
     def __init__(self, *, path: Path, task: Mapping[str, str], kind: type[Position]) -> None:

@@ -33,7 +33,7 @@ WITHOUT_SNAPSHOT = (
     "and so may copy part of a concurrent transaction"
 )
 
-RecordPages: TypeAlias = Generator[ExportPage, None, None]
+RecordPages: TypeAlias = Generator[ExportPage]
 NextPage: TypeAlias = Callable[[], ExportPage | None]
 
 

@@ -82,7 +82,7 @@ def export_file(
     def counts() -> ExportCounts:
         return ExportCounts(position.records, position.next_segment - len(position.last_keys), position.segments)
 
-    def pages() -> Generator[ExportPage, None, None]:
+    def pages() -> Generator[ExportPage]:
         on_progress(counts())
         read = snapshot_pages if consistent else live_pages
         with closing(read(client, start, end, position)) as scanned:
@@ -183,7 +183,7 @@ def write_stream(pages: Iterable[ExportPage], encoding: ExportEncoding, stream: 
     try:
         stream.write(encoding.header)
         stream.writelines(map(encode, pages))
-    except (RingholdError, KeyboardInterrupt):
+    except RingholdError, KeyboardInterrupt:
         with suppress(BrokenPipeError):  # Ctrl-C also ends the reader of a pipe
             stream.write(UNFINISHED_LINE)
             stream.flush()
@@ -256,7 +256,7 @@ class ExportFile:
                 with open(complete, "wb", opener=self._open) as converted:
                     self._encoding.convert(self._file, converted)
                     sync(converted)
-            except (OSError, KeyboardInterrupt):
+            except OSError, KeyboardInterrupt:
                 complete.unlink(missing_ok=True)
                 raise
         self._checkpoint.remove()

@@ -343,9 +343,7 @@ def partial_result_text(loader: Loader, line: int) -> str:
     return "; ".join(parts)
 
 
-def records_of(
-    source: BinaryIO, layout: FileLayout, warnings: ImportWarnings
-) -> Generator[NewRecord | BadRow, None, None]:
+def records_of(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) -> Generator[NewRecord | BadRow]:
     """The record, or the problem, of each row. Raises RowError if the rest of the file can't be read."""
     try:
         if layout.form is Format.PARQUET and not layout.is_table:

@@ -98,7 +98,7 @@ def zone_of(kind: Any) -> tzinfo | None:
     """The zone of a timestamp type, or UTC if this machine does not know it. The file has the time in UTC anyway."""
     try:
         return pa.scalar(0, pa.timestamp("s", kind.tz)).as_py().tzinfo  # type: ignore[no-any-return]
-    except (pa.ArrowException, LookupError, ValueError):
+    except pa.ArrowException, LookupError, ValueError:
         return UTC
 
 

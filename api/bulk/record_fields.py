@@ -140,7 +140,7 @@ def exported_record(line: int, fields: Mapping[str, Any]) -> NewRecord | BadRow:
     if (expires_at := fields.get("expires_at")) not in (None, ""):
         try:
             record.expires_at_s = (datetime.fromisoformat(expires_at) - EPOCH).total_seconds()
-        except (TypeError, ValueError):  # the subtraction fails without a zone
+        except TypeError, ValueError:  # the subtraction fails without a zone
             return BadRow(line, "'expires_at' is not a time with a zone, such as 2026-01-31T12:00:00Z")
     return record
 
@@ -177,7 +177,7 @@ def exported_csv_record(row: Row) -> NewRecord | BadRow:
     for name in ("indexes", "ttl_s"):
         try:
             fields[name] = msgspec.json.decode(fields.get(name, "").strip() or "null")
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             wanted = "a number like 1200.5" if name == "ttl_s" else "valid JSON"
             return BadRow(row.line, f"the cell {name!r} is not {wanted}: {fields[name]!r}")
     return exported_record(row.line, fields)

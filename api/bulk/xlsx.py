@@ -164,7 +164,7 @@ def as_names(rows: Iterator[SheetRow]) -> Iterator[tuple[int, list[str]]]:
             yield number, ["" if value is None else str(value).strip() for value in values]
 
 
-def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[SheetRow, None, None]:
+def sheet_rows(views: Sequence[Any], warnings: ImportWarnings) -> Generator[SheetRow]:
     """The rows that are not empty. `views` are the sheet with its results, and maybe the same with its formulas."""
     with ExitStack() as stack:
         for view in views:

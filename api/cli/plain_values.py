@@ -49,7 +49,7 @@ def plain_value(value: Any, kind: Any, declared: Any) -> Any:
     raise NotPlain
 
 
-def plain_number(value: Any, kind: type[int] | type[float], declared: Any) -> float:
+def plain_number(value: Any, kind: type[int | float], declared: Any) -> float:
     is_digits = isinstance(value, str) and value.isascii() and value.isdigit() and len(value) <= DIGITS_MAX
     if not is_digits and type(value) not in (int, kind):
         raise NotPlain

@@ -10,11 +10,10 @@ from dataclasses import KW_ONLY, dataclass, field
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from time import time
-from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
+from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict, TypeVar
 from uuid import UUID
 
 from google.protobuf.message import Message
-from typing_extensions import TypeVar
 
 from ...core.language.arguments import (
     Duration,

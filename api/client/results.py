@@ -6,9 +6,7 @@ The fields have the names and meanings of those in api/proto/ringhold/v1, except
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum
-from typing import Any, Generic, NamedTuple
-
-from typing_extensions import TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from ...core.language.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ...ring.node import NodeDescriptor

@@ -29,7 +29,7 @@ def leading_values(argument: str | None) -> list[bytes | None]:
     """
     try:
         fields = [] if argument is None else json.loads(argument)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         fields = None
     if not isinstance(fields, list):
         raise UsageError('--leading is not a JSON array like ["ann", {"number": "5"}, null]')

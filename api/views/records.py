@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict
 from itertools import chain
-from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 from ...core.language.documents.json_forms import expiry_text, found_value_json, index_value_json, record_json
 from ...core.language.documents.json_layout import indented, readable_json
@@ -38,8 +38,6 @@ if TYPE_CHECKING:
 
     from ..client import IndexSize, Match, QueryExplanation, Record, Resolution, Results, ValueCount
 
-Item = TypeVar("Item")
-
 
 WHOLE_CHARACTERS_MIN = 16 * KIB
 """A value of this length is shown whole also on a small screen, which can be scrolled."""
@@ -47,7 +45,7 @@ WHOLE_CHARACTERS_MIN = 16 * KIB
 TAB_COLUMNS = 4
 
 
-class ListView(NamedTuple, Generic[Item]):
+class ListView[Item](NamedTuple):
     """The three forms of a list of results. `json` and `plain` format one result as a line, `table` formats several."""
 
     json: Callable[[Item], Json]

@@ -31,9 +31,6 @@ STORAGE_FAKES = frozenset((memory_engine.__file__, memory_position_store.__file_
 
 DEFAULT_OPERATIONS = ("get", "set_1", "set_32", "batch", "page")
 
-COMPREHENSIONS = frozenset(("<listcomp>", "<setcomp>", "<dictcomp>"))
-"""Not counted, because Python 3.11 calls them as functions and later versions inline them (PEP 709)."""
-
 
 @contextmanager
 def counting_calls() -> Iterator["Counter[CodeType]"]:
@@ -41,7 +38,7 @@ def counting_calls() -> Iterator["Counter[CodeType]"]:
     calls: Counter[CodeType] = Counter()
 
     def count(frame: FrameType, event: str, _: object) -> None:
-        if event == "call" and frame.f_code.co_name not in COMPREHENSIONS:
+        if event == "call":
             calls[frame.f_code] += 1
 
     sys.setprofile(count)

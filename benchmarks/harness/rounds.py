@@ -2,12 +2,10 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from .errors import InvalidRun
 from .figures import Run
-
-System = TypeVar("System")
 
 WARM_UP_S = 0.3
 INVALID_RUNS_MAX = 3
@@ -42,7 +40,7 @@ class Comparison:
     cases: Sequence[Case]
 
 
-def in_turns(systems: Sequence[System], rounds: int) -> Iterator[tuple[int, System]]:
+def in_turns[System](systems: Sequence[System], rounds: int) -> Iterator[tuple[int, System]]:
     """The round and the system of each turn.
 
     >>> list(in_turns("ab", 2))

@@ -216,7 +216,6 @@ def source_of(baseline: str, folder: Path) -> Path:
         return Path(baseline)
     archive = subprocess.check_output(["git", "-C", str(REPOSITORY), "archive", baseline])
     with tarfile.open(fileobj=BytesIO(archive)) as files:
-        files.extraction_filter = getattr(tarfile, "data_filter", None)  # absent before Python 3.11.4
         files.extractall(folder / "baseline")
     return folder / "baseline"
 

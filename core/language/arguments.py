@@ -13,7 +13,7 @@ from contextlib import suppress
 from datetime import timedelta
 from enum import Enum, auto
 from math import ceil, isnan
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import TTL_MS_MAX
@@ -24,7 +24,6 @@ Text: TypeAlias = bytes | str
 Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
 
-Given = TypeVar("Given")
 
 PORT_DEFAULT = 50_051
 SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
@@ -158,14 +157,14 @@ def selector(name: str, given: object, *others: object) -> Any:
     return None if isinstance(given, NoDefault) else given
 
 
-def check_updated(value: Given) -> Given:
+def check_updated[Given](value: Given) -> Given:
     """Checks the result of `update`'s function. A function that changes its argument in place must not store a null."""
     if value is None:
         raise TypeError("the function of update must return the new value, not None")
     return value
 
 
-def check_keys(keys: Iterable[Given]) -> Iterable[Given]:
+def check_keys[Given](keys: Iterable[Given]) -> Iterable[Given]:
     if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
         raise wrong_type("keys", "a list of keys", keys)
     return keys

@@ -42,7 +42,7 @@ def _time_of(base: Any, value: Any, names: Iterable[str]) -> Any:
     """Returns `value` itself if the base class would store another text, as for nanoseconds or pandas' NaT."""
     try:
         plain = base(**{name: getattr(value, name) for name in names})
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return value
     return plain if plain.isoformat() == value.isoformat() else value
 

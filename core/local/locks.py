@@ -61,7 +61,7 @@ class LockFile:
         """Whether `path` still names this file, which it doesn't after a deletion, a move or a replacement."""
         try:
             return os.path.samestat(os.fstat(self.descriptor), path.stat())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
     def read(self) -> str:
@@ -158,7 +158,7 @@ def boot_id() -> str:
         if sys.platform == "darwin":
             return subprocess.check_output(["/usr/sbin/sysctl", "-n", "kern.bootsessionuuid"], text=True).strip()
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
 
 

@@ -94,7 +94,8 @@ def _filter_lookup_of(request: queries_pb2.QueryRequest, scope: Hashable) -> Coa
     if (equality := equality_in(request.criteria.filter)) is None:
         return None
     sort_id, request.sort_id = request.sort_id, b""
-    shape = scope, _serialized_without(request, request.criteria, "filter"), equality.field, type(equality.value)
+    kind: type = type(equality.value)
+    shape = scope, _serialized_without(request, request.criteria, "filter"), equality.field, kind
     request.sort_id = sort_id
     return CoalescedLookup(request=request, shape=shape, value=equality.value, equality=equality)
 

@@ -154,7 +154,7 @@ class Dialer:
                 with FORKS.postponed():
                     self._check()  # only here, because entering the block may have waited for a fork
                     return step()
-            except (BlockingIOError, ssl.SSLWantReadError):
+            except BlockingIOError, ssl.SSLWantReadError:
                 for_writing = False
             except ssl.SSLWantWriteError:
                 for_writing = True

@@ -4,7 +4,7 @@ A reader ignores further items, and fills in the defaults of missing ones. So a 
 """
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias, TypeVar
+from typing import Annotated, TypeAlias
 
 import msgspec
 
@@ -13,7 +13,6 @@ from ...api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from . import page_token
 from .merge import Page
 
-Position = TypeVar("Position")
 Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_length=1, max_length=128)]
 """Identifies the index of a Query, or that of each branch of an `$or`. It is 0 for a scan."""
@@ -77,7 +76,7 @@ def edge_after(page: Page, *, descending: bool) -> bytes:
     return page.resume if descending else page.resume + b"\x00"
 
 
-def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position:
+def position_in[Position](token: bytes, checksum: bytes, kind: type[Position]) -> Position:
     """Decodes the position in a page token. Raises InvalidRequest."""
     position = page_token.decode_position(token, checksum)
     if len(position) > POSITION_BYTES_MAX:

@@ -96,5 +96,5 @@ def position_in(key: bytes, value: bytes) -> RestorePosition | None:
         return None
     try:
         return msgspec.msgpack.decode(value, type=RestorePosition)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

@@ -169,7 +169,7 @@ def is_bare_refusal(error: RingholdError) -> bool:
 def _from_details(error: grpc.RpcError) -> RingholdError | None:
     try:
         status = rpc_status.from_call(cast("grpc.Call", error))
-    except (ValueError, DecodeError):  # the details are damaged, or a proxy changed the code: only the code is usable
+    except ValueError, DecodeError:  # the details are damaged, or a proxy changed the code: only the code is usable
         return None
     return from_status(status) if status else None
 

@@ -5,15 +5,11 @@ add some. See docs/internals/network.md, "Gossip on the wire".
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 import msgspec
 
 from .member import MemberState
 from .messages import Ack, Answer, Message, Ping, PingReq, PingReqAck, Push, PushPull, PushPullAck, Request
-
-Kind = TypeVar("Kind")
-MessageKind = TypeVar("MessageKind", bound=Message)
 
 _MESSAGES: Mapping[str, tuple[type[Request], type[Answer]]] = {
     "ping": (Ping, Ack),
@@ -42,7 +38,7 @@ def encode(content: object) -> bytes:
     return msgspec.json.encode(content)
 
 
-def decode(body: bytes, kind: type[Kind]) -> Kind:
+def decode[Kind](body: bytes, kind: type[Kind]) -> Kind:
     """The inverse of `encode`. Raises WireError."""
     try:
         return msgspec.json.decode(body, type=kind)
@@ -62,7 +58,7 @@ def decode_answer(route: str, body: bytes) -> Answer:
     return _decode_message(body, _MESSAGES[route][1])
 
 
-def _decode_message(body: bytes, kind: type[MessageKind]) -> MessageKind:
+def _decode_message[MessageKind: Message](body: bytes, kind: type[MessageKind]) -> MessageKind:
     message = decode(body, kind)
     if message.sender.state in _REPORTED or message.sender.incarnation == 0:
         raise WireError("a sender must be ALIVE or LEFT, and its incarnation must be 1 or more")

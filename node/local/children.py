@@ -152,5 +152,5 @@ def is_ready(node: LocalNode) -> bool:
             connection.request("GET", "/health/ready")
             with connection.getresponse() as response:
                 return response.status == 200 or RULES_ARE_OUTDATED.encode() in response.read()
-    except (OSError, HTTPException):
+    except OSError, HTTPException:
         return False

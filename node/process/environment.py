@@ -51,7 +51,7 @@ def learned_addresses(config: NodeConfig, exchange: HttpGossipTransport) -> Lear
         try:
             answer = await exchange.request(address, FORMATION_ROUTE, b"", IDENTIFY_S_MAX * config.timeout_factor)
             return decode(answer, FormationState).node.http_address
-        except (GossipRequestFailed, WireError):
+        except GossipRequestFailed, WireError:
             return None
 
     log = event_log(get_logger("node").info)

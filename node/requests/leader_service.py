@@ -159,7 +159,7 @@ class LeaderService:
             return None
         try:
             answer = self._groups.read(group, keys)
-        except (NotLeader, ReadMustWait, RingholdError):
+        except NotLeader, ReadMustWait, RingholdError:
             return None
         return answer.rows[0] or b"", answer.term, answer.log_time_ms, answer.versions_may_return
 

@@ -200,7 +200,7 @@ def reaches_all_leaders(node: NodeProcess) -> bool:
     with gateway_client(node.grpc) as gateway:
         try:
             gateway.query_all("unused", 0)
-        except (Incomplete, Unavailable):
+        except Incomplete, Unavailable:
             return False
     return True
 

@@ -133,7 +133,7 @@ async def attack(address: str, name: str, rng: random.Random, tls: ssl.SSLContex
     try:
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             reader, writer = await asyncio.open_connection(host, int(port), ssl=rng.choice([None, tls]))
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return "not connected"
     if rng.random() < 0.5:
         writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)

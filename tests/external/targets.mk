@@ -24,7 +24,7 @@ console-test: .venv/browser/ready console-tools ## Use the console of three node
 .PHONY: console-pictures
 console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of the console in build/console, and that of the README.
 	$(call reinstall,browser)
-	cd tests && ../.venv/browser/bin/python -m external.console.pictures ../build/console
+	cd tests && "$(CURDIR)"/.venv/browser/bin/python -m external.console.pictures ../build/console
 	cp build/console/readme.png docs/operate/console.png
 
 .PHONY: console-tools

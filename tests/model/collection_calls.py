@@ -278,7 +278,7 @@ class Trial:
         try:
             self.records = self.client.collection(self.model, prefix=f"{self.seed}/", key_type=self.key_type)
             await self.records.ensure_indexes(check_records=False)
-        except (ModelMismatch, Conflict):
+        except ModelMismatch, Conflict:
             return False
         if await self.records.check():
             try:

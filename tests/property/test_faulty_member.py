@@ -91,7 +91,7 @@ def additional_step(message: RaftMessage, rng: random.Random) -> None:
         message.entries[-1] = content.SerializeToString()
 
 
-def fields_of(kind: type[RaftMessage] | type[Heartbeat], cpp_type: str) -> list[str]:
+def fields_of(kind: type[RaftMessage | Heartbeat], cpp_type: str) -> list[str]:
     return [each.name for each in kind.DESCRIPTOR.fields if each.cpp_type == getattr(each, cpp_type)]
 
 

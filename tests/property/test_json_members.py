@@ -27,7 +27,7 @@ OBJECTS = st.lists(st.tuples(TEXTS, VALUES), max_size=6).map(
 def outcome_of(decode, text):
     try:
         return [(name, bytes(value)) for name, value in decode(text).items()]
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

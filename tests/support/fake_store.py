@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 from ringhold.api.errors import RingholdError, error_for
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -13,7 +13,6 @@ WINDOW_MS = 300_000
 COUNTED_MAX = 4
 """Records in a page of a count."""
 
-Item = TypeVar("Item")
 
 ABORTED: list[Any] = []
 """The result of a command that was resolved before it was applied."""
@@ -258,7 +257,7 @@ def is_met(condition: kv_pb2.Condition, version: int) -> bool:
     return condition.present == (version > 0)
 
 
-def page_of(found: list[Item], token: bytes, limit: int) -> tuple[list[Item], bytes]:
+def page_of[Item](found: list[Item], token: bytes, limit: int) -> tuple[list[Item], bytes]:
     """The page that the token names, and the token of the next one."""
     if token and not token.isdigit():
         raise error_for("BAD_PAGE_TOKEN", "the page token is damaged")

@@ -30,7 +30,7 @@ def find_secrets(folder: Path, names: list[str]) -> dict[str, set[str]]:
     for path in folder.rglob("*"):
         try:
             content = path.read_bytes()
-        except (IsADirectoryError, FileNotFoundError):  # a running engine deletes files
+        except IsADirectoryError, FileNotFoundError:  # a running engine deletes files
             continue
         if content.endswith(TABLE_MAGIC):
             content = b"\0".join([content, *decompressed_blocks(content)])

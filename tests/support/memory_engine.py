@@ -285,7 +285,7 @@ class MemoryEngine:
     def purge_bytes(self) -> int:
         return 0
 
-    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+    async def purge(self) -> AsyncGenerator[PurgeStep]:
         """Only a crash could bring a deleted row back."""
         yield PurgeStep(0.0)
         await self.sync()

@@ -350,7 +350,7 @@ class ManualStream:
         """Wait until the peer ends the stream."""
         try:
             return not isinstance(await self.call.read(), self.kind)
-        except (grpc.aio.AioRpcError, SocketClosed):
+        except grpc.aio.AioRpcError, SocketClosed:
             return True
 
 

@@ -140,7 +140,7 @@ class NodeProcess:
         except HTTPError as error:
             with error:
                 return error.code
-        except (URLError, OSError):
+        except URLError, OSError:
             return 0
 
     def wait_until_ready(self) -> None:

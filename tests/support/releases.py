@@ -36,7 +36,6 @@ class Release:
         # Tests run side by side, and none may see half of a release.
         with tempfile.TemporaryDirectory(dir=UNPACKED) as scratch, tarfile.open(fileobj=BytesIO(archive)) as files:
             unpacked = Path(scratch, self.commit)
-            files.extraction_filter = getattr(tarfile, "data_filter", None)  # absent before Python 3.11.4
             files.extractall(unpacked / "ringhold")
             try:
                 unpacked.rename(folder)

@@ -77,7 +77,7 @@ def end_journals_and_find_slots(client: Client, destination: BackupDestination, 
     default = default_slot(destination)
     try:
         journals = end_journals(client, destination)
-    except (BackupNotFound, DestinationFailed):
+    except BackupNotFound, DestinationFailed:
         if default not in slots:
             raise
         return [default]

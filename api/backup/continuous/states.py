@@ -191,7 +191,7 @@ def why_later_than_named(destination: BackupDestination, backup: BackupManifest,
         return ""
     try:
         point = point_named(destination, backup.after).read()
-    except (BackupDamaged, BackupTooNew, WrongBackupKey):  # as after a prune: no other state is there for that time
+    except BackupDamaged, BackupTooNew, WrongBackupKey:  # as after a prune: no other state is there for that time
         return ""
     taken_ms = point.created_ms + backup.log_time_ms - max(each.clock_ms for each in point.segments)
     # A restore point gets its time after its snapshot, so `taken_ms` is a little late also if the clocks agree.

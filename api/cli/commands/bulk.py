@@ -122,7 +122,8 @@ def import_file(
 
     if os.path.isdir(file):
         raise CommandFailed(f"{file} is a directory: import each file in it")
-    given = table._asdict() | {name: getattr(table, name) or [] for name in ("keys", "indexes", "types", "nulls")}
+    given = table._asdict()
+    given |= {name: getattr(table, name) or [] for name in ("keys", "indexes", "types", "nulls")}
     given |= {"prefix": as_bytes(table.prefix or ""), "columns": names_in(table.columns)}
     layout = bulk.FileLayout(form, encoding=encoding, **given)
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))

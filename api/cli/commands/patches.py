@@ -231,7 +231,7 @@ def paths_and_json(flag: str, words: Iterable[str]) -> Iterator[tuple[str, "Json
         path, _, text = word.partition("=")
         try:
             json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise UsageError(f"{flag} takes PATH=JSON, such as n=5 or 'tags=\"new\"', not {word!r}") from None
         yield path, JsonText(as_bytes(text))
 

@@ -68,7 +68,7 @@ class ClusterNames:
     def _list_indexes(self) -> None:
         try:
             self._indexes = names_with_entries(sender_of(self._client))
-        except (RingholdError, ValueError):  # ValueError: the shell has ended and closed the client
+        except RingholdError, ValueError:  # ValueError: the shell has ended and closed the client
             self._indexes = []
 
 

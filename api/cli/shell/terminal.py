@@ -43,7 +43,7 @@ def run_interactively(session: ShellSession, names: ClusterNames, history_file: 
                 print(file=sys.stderr)  # after the ^C that the terminal shows
         except KeyboardInterrupt:
             continue
-        except (EOFError, ShellExited):
+        except EOFError, ShellExited:
             return
 
 

@@ -200,7 +200,7 @@ class AsyncAdmin:
         while token:
             try:
                 answer = await self._run(self._core.bulk_read(ContinuePurgeRequest(token=token), timeout))
-            except (InDoubt, Overloaded, Unavailable):
+            except InDoubt, Overloaded, Unavailable:
                 if (failures := failures + 1) >= PURGE_FAILURES_MAX:
                     raise
                 await timers.sleep(PURGE_PAUSE_S)

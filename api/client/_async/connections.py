@@ -78,7 +78,7 @@ class AsyncConnections:
         """The watches of the running loop. Without a loop, only the token of a watch can be read."""
         try:
             return self._here().watches
-        except (RuntimeError, ValueError):
+        except RuntimeError, ValueError:
             return WatchMultiplexer()
 
     @property
@@ -204,7 +204,7 @@ class LoopConnections:
             grpc.aio.init_grpc_aio()
         # A loop announces its end only to asynchronous generators, by calling their `aclose`. It holds them weakly.
         if (add_generator := sys.get_asyncgen_hooks().firstiter) is not None:
-            add_generator(cast("AsyncGenerator[None, None]", self))
+            add_generator(cast("AsyncGenerator[None]", self))
 
     async def aclose(self) -> None:
         """Cleans up when the loop ends. Running calls continue, as the application's generators may be cleaning up."""

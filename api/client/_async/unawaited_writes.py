@@ -17,7 +17,7 @@ CANCELLATION_DEPTH_MAX = 16
 
 
 class _NotedWrite(partial[Any]):
-    """Records each call of a write. `inspect.iscoroutinefunction` sees through only a `partial` in Python 3.11."""
+    """Records each call of a write. `inspect.iscoroutinefunction` sees through a `partial`."""
 
     reads: ReadSet
 

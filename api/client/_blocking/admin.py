@@ -201,7 +201,7 @@ class Admin:
         while token:
             try:
                 answer = self._run(self._core.bulk_read(ContinuePurgeRequest(token=token), timeout))
-            except (InDoubt, Overloaded, Unavailable):
+            except InDoubt, Overloaded, Unavailable:
                 if (failures := failures + 1) >= PURGE_FAILURES_MAX:
                     raise
                 time.sleep(PURGE_PAUSE_S)

@@ -362,7 +362,7 @@ class BlockingConnections:
     def send_probe(self, send: SendRequest) -> Event:
         try:
             return self._attempt_over_grpc(send)
-        except (ValueError, RuntimeError):  # from `check_usable`, which the watched call raises to the application
+        except ValueError, RuntimeError:  # from `check_usable`, which the watched call raises to the application
             return no_answer()
 
     def _run_stream(self, send: SendRequest) -> Event:

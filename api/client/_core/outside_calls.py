@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ringhold.core.language.arguments import Text, to_bytes
 from ringhold.core.language.keys import prefix_end
@@ -38,8 +38,6 @@ WRITE_OUTSIDE = (
     "function. To write outside on purpose, use a second client"
 )
 
-
-Result = TypeVar("Result")
 
 KeyRange: TypeAlias = tuple[bytes, bytes | None]
 """The first key, and the key after the last. None stands for no upper bound."""
@@ -204,7 +202,7 @@ def is_refusal(outcome: object) -> bool:
     return isinstance(outcome, RingholdError) and not isinstance(outcome, InDoubt)
 
 
-def noted(routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
+def noted[Result](routing: "Routing", request: Any, call: Call[Result]) -> Call[Result]:
     """Returns the call of a mutation or a transaction. Inside a transaction function, notes what it changes."""
     if current_run() is None:
         return call

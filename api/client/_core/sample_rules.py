@@ -242,7 +242,7 @@ def suggested_fields(error: InvalidRequest) -> dict[str, str]:
     """The fields of the index that an error suggests, as they are written in an index, each with its path."""
     try:
         return {each: sort_field(each).path for each in json.loads(error.details.get("fields", "[]"))}
-    except (ValueError, InvalidRequest):  # a long list is abbreviated
+    except ValueError, InvalidRequest:  # a long list is abbreviated
         return {}
 
 

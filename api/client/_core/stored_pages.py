@@ -7,7 +7,7 @@ is filled in as a draft that has the same slots, and then gets its class. Import
 
 from collections.abc import Iterable
 from struct import error
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ringhold.core.wire.merge import VALUE_END
 from ringhold.core.wire.merge import Match as StoredMatch
@@ -27,10 +27,8 @@ from ..results import Match, Record
 from . import wire
 from .value_codecs import INDEXES_SLOT, RecordDraft
 
-Content = TypeVar("Content")
 
-
-class MatchDraft(Generic[Content]):
+class MatchDraft[Content]:
     __slots__ = Match.__slots__
 
 

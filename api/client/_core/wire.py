@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import fields
-from typing import Any, Self, TypeAlias, TypeVar
+from typing import Any, Self, TypeAlias
 
 from google.protobuf.message import Message
 
@@ -98,10 +98,6 @@ from .cluster_operations import (
     SetMaintenance,
     SetReplicationFactor,
 )
-
-AnyMessage = TypeVar("AnyMessage", bound=Message)
-Result = TypeVar("Result")
-Filtered = TypeVar("Filtered", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
 
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
@@ -306,7 +302,9 @@ class CheckedTuple(tuple[Any, ...]):
     __slots__ = ()
 
 
-def with_filter(request: Filtered, given: Filter | None) -> Filtered:
+def with_filter[Filtered: (kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)](
+    request: Filtered, given: Filter | None
+) -> Filtered:
     """Adds a filter to a request whose match is complete. Raises InvalidRequest, as the node would."""
     if given is not None:
         from ringhold.core.language.filters.parsing import (  # imported late, for a faster start
@@ -563,7 +561,7 @@ def behind_ms_of(answer: kv_pb2.Header | PageResponse) -> int | None:
     return answer.behind_ms if answer.HasField("behind_ms") else None
 
 
-def result_of(kind: type[Result], message: Message, **given: Any) -> Result:
+def result_of[Result](kind: type[Result], message: Message, **given: Any) -> Result:
     """Converts a message to the dataclass that has fields of the same names; `given` has those that differ.
 
     Repeated fields become tuples, enumerations the names of their values. An optional field that is not set is None.
@@ -646,7 +644,7 @@ def missing_partitions_of(page: Message) -> Sequence[int]:
     return page.missing_partitions if isinstance(page, (kv_pb2.GetByIndexResponse, kv_pb2.ScanResponse)) else ()
 
 
-def copy_message(message: AnyMessage) -> AnyMessage:
+def copy_message[AnyMessage: Message](message: AnyMessage) -> AnyMessage:
     """Copies a message faster than `copy.copy`, which serializes and parses it."""
     copied = type(message)()
     copied.CopyFrom(message)

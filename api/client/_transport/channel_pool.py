@@ -1,7 +1,6 @@
 """The channels of a client by address, and the failures after which a channel is replaced."""
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import grpc
 
@@ -14,10 +13,8 @@ from ...errors import Reason, RingholdError
 from .channels import RECONNECT_S_MAX, now_s
 from .tls import ClientTls, explain_failure
 
-Opened = TypeVar("Opened")
 
-
-class ChannelPool(Generic[Opened]):
+class ChannelPool[Opened]:
     """The open channels by address, as `connect` returns them. A replaced channel closes after its last call.
 
     `connect` gets the target, its TLS, and the `connection_id` for `channel_options`. `reconnected_at` is that of the

@@ -165,7 +165,7 @@ class DirectPool:
                 self._tls = self._tls.renewed()
             tls = None if self._tls is None else (self._tls.context, host)
             opened = open_at_any(dialer, targets, node, tls, self._config.message_bytes_max)
-        except (OSError, InvalidFrame, InvalidAddress, UnicodeError):
+        except OSError, InvalidFrame, InvalidAddress, UnicodeError:
             sockets.record_failure()
         else:
             if self._pid == os.getpid():  # else this is a greenlet that a fork has copied

@@ -70,7 +70,7 @@ class SocketProber:
             tunnel = self._tunnel_to(host, port) if self._tunnel_to else None
             first_hop = (tunnel.host, tunnel.port) if tunnel else (ip or host, port)
             targets = dialer.resolve(*first_hop)
-        except (OSError, ValueError):  # the name is unknown, or an address is malformed
+        except OSError, ValueError:  # the name is unknown, or an address is malformed
             return False
         return any(self._answers_at(dialer, target, host, tunnel) for target in targets)
 

@@ -78,7 +78,7 @@ class ClientTls:
         """Reloads the files if they have changed. Returns None if they are the same, or can't be used."""
         try:
             return None if read_contents(self.files) == self.contents else self.load(self.files)
-        except (OSError, InvalidRequest):
+        except OSError, InvalidRequest:
             return None
 
     def renewed(self) -> "ClientTls":

@@ -3,13 +3,12 @@
 import random
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
 Item: TypeAlias = dict[str, Any]
 Items: TypeAlias = dict[str, Item]
 """Records by their key, which is also their field `id`."""
-T = TypeVar("T")
 
 TIMEOUT_S = 120.0
 CITIES = 10
@@ -53,7 +52,7 @@ def by_key(items: Iterable[Item]) -> Items:
     return {each["id"]: each for each in items}
 
 
-def chunks_of(values: Iterable[T], size: int) -> Iterator[list[T]]:
+def chunks_of[T](values: Iterable[T], size: int) -> Iterator[list[T]]:
     rest = iter(values)
     while chunk := list(islice(rest, size)):
         yield chunk

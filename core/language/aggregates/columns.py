@@ -87,7 +87,7 @@ class ColumnReader:
             return None
         try:
             return list(map(self._members[0].decode, values))
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             return None
 
     def column(self, objects: Objects, field: IndexField) -> Sliced[list[bytes]]:

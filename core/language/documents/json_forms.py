@@ -183,7 +183,7 @@ def parse_index_value(kind: TypeName, text: str) -> IndexValue:
                     return moment
             case TypeName.UUID:
                 return UUID(text)
-    except (KeyError, ValueError, ArithmeticError):
+    except KeyError, ValueError, ArithmeticError:
         pass
     raise invalid_form(f"{text[:SHOWN_MAX]!r} is not a {kind}: write {EXAMPLES[kind]}")
 

@@ -101,7 +101,7 @@ def is_strict(text: bytes) -> bool:
     """Whether a text that is not too deep is JSON by RFC 8259, without lone surrogates."""
     try:
         _validate(text if text.isascii() else text.decode())
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return False
     return True
 

@@ -54,7 +54,7 @@ def dumped_model(value: Any) -> Any:
         return encodable_scalar(value)
     try:
         return value.model_dump(mode="json", by_alias=True)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         refuse_nat(value)
         raise
 

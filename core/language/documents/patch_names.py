@@ -83,7 +83,7 @@ def misread_names(merge: bytes) -> Sliced[list[MisreadName]]:
                     found.append(MisreadName(name, text is merge, is_removed))
                 elif value.startswith(b"{") and _DOLLAR.search(value):
                     objects.append(value)
-    except (InvalidRequest, TooMuchWork):
+    except InvalidRequest, TooMuchWork:
         return []
     return found
 

@@ -118,7 +118,7 @@ def _number(text: bytes) -> Decimal | int | None:
 def _text(text: bytes) -> str | None:
     try:
         return _decode_text(text)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -172,7 +172,7 @@ def _has_only_string_keys(value: object) -> bool:
     """False if unsure. msgspec sorts only string keys, is much faster than `json`, and finds cycles too."""
     try:
         _encode_sorted(value)
-    except (TypeError, ValueError, OverflowError, RecursionError, AttributeError):
+    except TypeError, ValueError, OverflowError, RecursionError, AttributeError:
         return False
     return True
 

@@ -57,14 +57,14 @@ class FieldReader:
         try:
             # The decoder does not check the encoding of strings that it skips.
             return self._decode(value if value.isascii() else value.decode())  # type: ignore[return-value]
-        except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError):
+        except msgspec.DecodeError, UnicodeDecodeError, ArithmeticError:
             return None
 
     def skim(self, values: Iterable[bytes]) -> list[Document] | None:
         """Decodes small records without checking depth or encoding, so `read` may reject some. None if one fails."""
         try:
             return list(map(self._decode, values))  # type: ignore[arg-type]
-        except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, ArithmeticError, RecursionError:
             return None
 
     def read(self, value: bytes) -> Sliced[Document | None]:
@@ -126,7 +126,7 @@ def _decoded_array(text: bytes | Raw, *, is_masked: bool) -> Sliced[list[Any]]:
 def _decoded_piece(text: bytes) -> Any:
     try:
         return _decode_value(text)
-    except (msgspec.DecodeError, ArithmeticError):  # NaN, a lone surrogate, or a number beyond all use
+    except msgspec.DecodeError, ArithmeticError:  # NaN, a lone surrogate, or a number beyond all use
         return json.loads(text.decode(), parse_int=_any_number, parse_float=_any_number, parse_constant=Decimal)
 
 

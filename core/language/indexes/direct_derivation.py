@@ -71,7 +71,7 @@ class DirectDeriver:
             members = self._read(value if value.isascii() else value.decode())
             for index in indexes:
                 index.add_entries(members, entries)
-        except (_NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError):
+        except _NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError:
             return None
         return entries
 
@@ -90,7 +90,7 @@ class DirectDeriver:
         try:
             members = self._read_all([value if value.isascii() else value.decode() for value in values])
             return dict([index.column(members) for index in self._indexes])
-        except (_NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError):
+        except _NotOrdinary, NotIndexable, InvalidRequest, msgspec.DecodeError, UnicodeDecodeError:
             return None
 
     def _indexes_that_have(self, value: bytes) -> list["_DirectIndex"]:

@@ -119,7 +119,7 @@ class ValueDeriver:
             raise _too_deep(indexes[0].definition.name)
         try:
             return self._outermost.read(value if value.isascii() else value.decode())
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             return None
 
     def _entries_of_lax_json(self, covering: Sequence[IndexPaths], value: bytes) -> Sliced[list[tuple[str, bytes]]]:

@@ -223,7 +223,7 @@ def _split_json(text: str) -> tuple[str, str]:
     try:
         _, end = json.JSONDecoder(parse_int=str).raw_decode(text)
         default = text[:end].encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise invalid_definition(problem) from None
     if is_too_deep(default) or not is_strict(default) or re.search(rb"[\t\r\n]|\\u0000", default):
         raise invalid_definition(problem)

@@ -280,7 +280,7 @@ def decode_field(encoded: bytes) -> IndexValue:
             return encoded
     try:
         value = _decode_typed(encoded[0], encoded[1:])
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return encoded
     return value if encode_index_value(value) == encoded else encoded
 

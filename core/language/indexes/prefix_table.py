@@ -2,12 +2,9 @@
 
 from bisect import bisect_right
 from collections.abc import Iterable
-from typing import Generic, TypeVar
-
-Item = TypeVar("Item")
 
 
-class PrefixTable(Generic[Item]):
+class PrefixTable[Item]:
     """A table of items by key prefix. An item is *on* every key that begins with its prefix.
 
     >>> table = PrefixTable([(b"a/", 1), (b"", 2), (b"a/b", 3), (b"c", 4)])

@@ -60,7 +60,7 @@ class SortValues:
             return nulls
         try:
             members = self._outermost.read(value if value.isascii() else value.decode())
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             try:
                 members = self._outermost.read((yield from masked(value)))
             except BrokenJson:

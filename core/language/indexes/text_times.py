@@ -49,7 +49,7 @@ def _times_out_of_order(first: bytes, second: bytes) -> tuple[str, str] | None:
             lower, higher = sorted([found[1].decode(), other[1].decode()])
             try:
                 is_wrong = datetime.fromisoformat(lower) > datetime.fromisoformat(higher)
-            except (ValueError, TypeError):  # one is no time, or only one has an offset
+            except ValueError, TypeError:  # one is no time, or only one has an offset
                 return None
             return (found[1].decode(), other[1].decode()) if is_wrong else None
     return None
@@ -61,7 +61,7 @@ def _refuse_if_sorted_by(order_by: Sequence[str], times: tuple[str, str], value:
     paths = [each.path for each in fields if each.conversion is None]
     try:
         document = json.loads(value)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return
     stored = {path: list(values_at(document, names_of(path))) for path in paths}
     holding = [path for path in paths if times[0] in stored[path]]

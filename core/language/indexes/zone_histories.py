@@ -49,7 +49,7 @@ class ZoneHistory:
             packed = decode_base64url(text)
             rule, offsets, steps, places = msgspec.msgpack.decode(packed, type=tuple[str, list[int], list[int], bytes])
             history = cls(tuple(accumulate(steps)), tuple(offsets[place] for place in (0, *places)), rule)
-        except (ValueError, IndexError, msgspec.DecodeError):
+        except ValueError, IndexError, msgspec.DecodeError:
             raise ValueError("its transitions can't be read: give only its name") from None
         is_ordered = all(before < after for before, after in pairwise((EARLIEST_S, *history.moments_s, LATEST_S)))
         if not (steps and is_ordered and len(steps) == len(places) and all(abs(each) < DAY_S for each in offsets)):

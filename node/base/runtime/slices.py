@@ -16,7 +16,6 @@ tests/test_tidy.py enforces this. Messages, log entries and engine writes cannot
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
-from typing import TypeVar
 
 from ringhold.core.language.slicing import NEEDS_MEMORY, WORK_PER_SLICE, Result, Sliced
 
@@ -30,8 +29,6 @@ COMMANDS_S_MAX = 0.02
 
 ITEM_WORK = 256
 """The work of a little Python for one item, such as a record of a page or a result of a batch."""
-
-Item = TypeVar("Item")
 
 
 class Slice:
@@ -108,7 +105,7 @@ class IterationSlice(Slice):
             asyncio.get_running_loop().call_soon(self.renew)
 
 
-async def in_portions(
+async def in_portions[Item](
     handle: Callable[[Sequence[Item]], None], items: Sequence[Item], item_work: int = ITEM_WORK
 ) -> None:
     """Handle a quarter of a slice at a time, for items that are too cheap to read the clock after each."""

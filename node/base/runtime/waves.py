@@ -7,17 +7,15 @@ leave the others no time. So those that are ready go on as one *wave*, and the l
 import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from .clock import Clock
-
-Item = TypeVar("Item")
 
 PATIENCE_RATIO = 0.25
 """The share of the remaining time for which a wave waits. Lowering it splits more requests on a busy node."""
 
 
-async def run_in_waves(
+async def run_in_waves[Item](
     preparations: Iterable[Coroutine[Any, Any, Sequence[Item]]],
     run: Callable[[list[Item]], Coroutine[Any, Any, None]],
     clock: Clock,

@@ -41,7 +41,7 @@ def chain_above(certificate: x509.Certificate, candidates: Sequence[x509.Certifi
 def has_signed(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):  # another name, kind of key, or key
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:  # another name, kind of key, or key
         return False
     return True
 
@@ -52,6 +52,6 @@ def certificates_in(pem: bytes) -> Iterator[x509.Certificate]:
         try:
             certificate = x509.load_pem_x509_certificate(block)
             _ = certificate.issuer, certificate.subject  # names are parsed on first use
-        except (ValueError, TypeError, KeyError, x509.InvalidVersion):  # KeyError: a name, in cryptography 46
+        except ValueError, TypeError, KeyError, x509.InvalidVersion:  # KeyError: a name, in cryptography 46
             continue
         yield certificate

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
@@ -36,7 +36,6 @@ LABEL_LENGTH_MAX = 63
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 
 Key = ec.EllipticCurvePrivateKey
-Extension = TypeVar("Extension", bound=x509.ExtensionType)
 
 
 @dataclass(frozen=True, slots=True)
@@ -206,7 +205,9 @@ def key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def extension_of(certificate: x509.Certificate, kind: type[Extension]) -> Extension | None:
+def extension_of[Extension: x509.ExtensionType](
+    certificate: x509.Certificate, kind: type[Extension]
+) -> Extension | None:
     try:
         return certificate.extensions.get_extension_for_class(kind).value
     except x509.ExtensionNotFound:

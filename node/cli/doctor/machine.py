@@ -192,7 +192,7 @@ def check_seeds(config: NodeConfig, user: NodeUser | None) -> Iterator[Finding]:
         with acting_as(user):
             secrets = ClusterSecrets(read_cluster_secrets(secret_file(config)))
         tls = open_tls(config)
-    except (ClusterSecretError, CertificateError):  # `check_secret` and `check_certificate` report them
+    except ClusterSecretError, CertificateError:  # `check_secret` and `check_certificate` report them
         for problem in connection_problems(seeds).values():
             yield Finding("warning", "seeds", problem, SILENT_SEED_ADVICE)
         return

@@ -6,7 +6,6 @@ Every finding is a note, which leaves the exit code alone: the cluster serves, a
 import shlex
 from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import TypeVar
 
 from ringhold.api.client import ClusterStatus, ClusterTopology, Node, NodeStatus
 from ringhold.api.views.cluster import uptime_text
@@ -26,8 +25,6 @@ TOLERANT_REPLICAS_MIN = 3
 """The fewest replicas of which a majority survives the loss of one."""
 
 NEW_CLUSTER_ADVICE = "After a restore or a recovery, run `ringhold backup create DESTINATION --new-cluster` once."
-
-Domain = TypeVar("Domain", bound=Hashable)
 
 
 def check_backups(status: ClusterStatus, now: float) -> Iterator[Finding]:
@@ -126,7 +123,7 @@ def voters_of_groups(status: ClusterStatus, topology: ClusterTopology) -> list[S
     return [status.system_voters, *(each.replicas for each in topology.partitions)]
 
 
-def needed_domains(groups: Sequence[Sequence[str]], domain_of: Mapping[str, Domain]) -> set[Domain]:
+def needed_domains[Domain: Hashable](groups: Sequence[Sequence[str]], domain_of: Mapping[str, Domain]) -> set[Domain]:
     """The zones or machines without which some group has no majority.
 
     >>> needed_domains([["a", "b", "c"]], {"a": "east", "b": "east", "c": "west"})

@@ -306,7 +306,7 @@ class Bootstrap:
                 address, TOPOLOGY_ROUTE, body, self._timeout_s, answer_bytes_max=TOPOLOGY_BYTES_MAX
             )
             return Topology.from_json(answer)
-        except (GossipRequestFailed, InvalidTopology):
+        except GossipRequestFailed, InvalidTopology:
             return None
 
     async def adopt_newer_topology(self, address: str) -> bool:

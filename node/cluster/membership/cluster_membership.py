@@ -75,7 +75,7 @@ class GossipedPositions:
         """Whether this node's disk lacks the position in a report about it."""
         try:
             reported = decode_report(report)
-        except (ValueError, Damaged):  # no process has made this report
+        except ValueError, Damaged:  # no process has made this report
             return False
         start = earlier_start(self.starts, self.own, reported.generation)
         return lacks_reported(self.node_id, self.own, start, reported)

@@ -72,7 +72,7 @@ class FeatureLevels:
         try:
             answer = await self._transport.request(node.http_address, FORMATION_ROUTE, b"", REQUEST_TIMEOUT_S)
             state = decode(answer, FormationState)
-        except (GossipRequestFailed, WireError):
+        except GossipRequestFailed, WireError:
             return None
         return state.feature_level_max if state.node.id == node.id else None
 
@@ -82,5 +82,5 @@ class FeatureLevels:
             if node.id == self._node_id:
                 return await self.handle_pin_request(body) == body
             return await self._transport.request(node.http_address, PIN_ROUTE, body, REQUEST_TIMEOUT_S) == body
-        except (GossipRequestFailed, WireError):
+        except GossipRequestFailed, WireError:
             return False

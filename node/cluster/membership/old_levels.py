@@ -53,7 +53,7 @@ async def running_earlier_releases(
     async def state_at(address: str) -> FormationState | None:
         try:
             return decode(await transport.request(address, FORMATION_ROUTE, b"", timeout_s), FormationState)
-        except (GossipRequestFailed, WireError):
+        except GossipRequestFailed, WireError:
             return None
 
     async def has_minimum(address: str) -> bool:
@@ -62,7 +62,7 @@ async def running_earlier_releases(
                 address, TOPOLOGY_ROUTE, REQUEST_NEWEST, timeout_s, answer_bytes_max=TOPOLOGY_BYTES_MAX
             )
             return Topology.from_json(answer).feature_level >= FEATURE_LEVEL_MIN
-        except (GossipRequestFailed, InvalidTopology):
+        except GossipRequestFailed, InvalidTopology:
             return False
 
     asked = list(dict.fromkeys(addresses))

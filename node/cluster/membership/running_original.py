@@ -63,7 +63,7 @@ class OriginalSearch:
             if state.node.id == self._node_id:
                 return address
             known_address = await self._address_known_to(address) if state.cluster_id else None
-        except (GossipRequestFailed, WireError, InvalidTopology):  # no evidence; the bootstrap reports such failures
+        except GossipRequestFailed, WireError, InvalidTopology:  # no evidence; the bootstrap reports such failures
             return None
         return await self._search_from(known_address) if known_address else None
 

@@ -93,7 +93,7 @@ class SnapshotSenders:
             outgoing.is_complete = True
         except SnapshotRefused as refusal:
             outgoing.refusal = refusal
-        except (grpc.RpcError, grpc.aio.BaseError):
+        except grpc.RpcError, grpc.aio.BaseError:
             return  # the receiver or its connection is gone
 
 

@@ -220,7 +220,7 @@ class PeerWebSocket:
 
 
 @types.coroutine
-def resume_coroutine(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, None, None]:
+def resume_coroutine(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any]:
     """Goes on with a coroutine whose first step has yielded `awaited`."""
     with closing(coroutine), suppress(StopIteration):
         while True:

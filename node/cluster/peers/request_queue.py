@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Container
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, PackedCommands, PackedReads, Reply, Request
 
@@ -25,7 +25,6 @@ WORKING_CHECK_S = 0.25
 CHECK_INTERVAL_S_MIN = 0.005
 """Each check for timeouts visits all pending requests of a peer. So a request may wait this much longer."""
 
-Message = TypeVar("Message")
 RequestFormat: TypeAlias = Literal["ordinary", "packed read", "packed command"]
 
 
@@ -245,7 +244,7 @@ class RequestQueue(SendQueue[Frame]):
             pending.reply.set_exception(error)
 
 
-def remove_first(messages: list[Message], count: int) -> list[Message]:
+def remove_first[Message](messages: list[Message], count: int) -> list[Message]:
     """Remove the first `count` messages from the list, and return them."""
     first = messages[:count]
     del messages[:count]

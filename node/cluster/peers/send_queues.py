@@ -7,17 +7,14 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, RaftFrame
 
 from ...base.runtime.supervisor import Supervisor
 from .transport import Session, SessionEnded
 
-FrameKind = TypeVar("FrameKind", Frame, RaftFrame)
 
-
-class SendQueue(ABC, Generic[FrameKind]):
+class SendQueue[FrameKind: (Frame, RaftFrame)](ABC):
     """The messages that wait to be sent in one session."""
 
     def __init__(self, session: Session[FrameKind]) -> None:
@@ -67,10 +64,7 @@ class SendQueue(ABC, Generic[FrameKind]):
         self._is_flushed.set()
 
 
-QueueKind = TypeVar("QueueKind", bound="SendQueue[Frame] | SendQueue[RaftFrame]")
-
-
-class SendQueues(Generic[QueueKind]):
+class SendQueues[QueueKind: "SendQueue[Frame] | SendQueue[RaftFrame]"]:
     """The send queues of one kind, one for each peer with a session.
 
     `on_session_ended` is called with a queue whose session has ended when a frame is sent, or is replaced by a new one.

@@ -13,7 +13,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, R
 FrameKind = TypeVar("FrameKind", Frame, RaftFrame)
 FrameKind_contra = TypeVar("FrameKind_contra", Frame, RaftFrame, contravariant=True)
 
-Chunks: TypeAlias = AsyncGenerator[SnapshotChunk, None]
+Chunks: TypeAlias = AsyncGenerator[SnapshotChunk]
 
 
 @dataclass(frozen=True, slots=True)

@@ -241,7 +241,7 @@ def freed_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes])
             return
         try:
             plain = to_plain_operation(kind, arguments, row)
-        except (Refused, OtherBase):  # a filter may have been tested on the result of a pending command
+        except Refused, OtherBase:  # a filter may have been tested on the result of a pending command
             continue
         if plain is not None:
             deleted.add(key)

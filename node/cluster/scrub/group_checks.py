@@ -156,7 +156,7 @@ def are_valid_claims(rows: Sequence[Row]) -> bool:
     """Whether all claims can be decoded. They can be as numerous as records, so they are verified together first."""
     try:
         list(map(Claim.FromString, verify_checksums([stored for _, stored in rows])))
-    except (Damaged, DecodeError):
+    except Damaged, DecodeError:
         return False
     return True
 

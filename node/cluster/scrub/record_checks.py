@@ -77,7 +77,7 @@ def split_records(rows: Sequence[Row]) -> tuple[list[bytes], list[bytes]] | None
                 return None
             entries.append(payload[first:start])
             values.append(payload[start:end])
-    except (Damaged, struct_error, KeyError):
+    except Damaged, struct_error, KeyError:
         return None
     return entries, values
 

@@ -99,7 +99,7 @@ class ClaimChecks(Protocol):
     def recall(self, duplicates: Sequence[bytes]) -> None:
         """Report the `duplicates` of an earlier process, until they are corrected."""
 
-    def compare(self, group: int, rest: keyspace.Bounds | None) -> AsyncGenerator[ScrubStep, None]:
+    def compare(self, group: int, rest: keyspace.Bounds | None) -> AsyncGenerator[ScrubStep]:
         """Compare the unique entries of a replica with their claims, and correct these. Raises RingholdError."""
 
 
@@ -344,7 +344,7 @@ class Scrubber:
         while not (self._latency.is_baseline(self._clock.now()) or self._requested or self._is_closed):
             await self._clock.sleep(SNAPSHOT_POLL_S)
 
-    async def scrub(self, bytes_per_s: int, *, rebuilds: bool = False) -> AsyncGenerator[ScrubPass, None]:
+    async def scrub(self, bytes_per_s: int, *, rebuilds: bool = False) -> AsyncGenerator[ScrubPass]:
         """Read all data once. Yields the progress periodically and at the end.
 
         The caller takes the damage out of `unreported_damage`. Raises Conflict if another requested scrub is running,
@@ -369,7 +369,7 @@ class Scrubber:
             self._requested = None
             self._is_free.set()
 
-    async def _steps(self, scrub_pass: ScrubPass, bytes_per_s: int) -> AsyncGenerator[None, None]:
+    async def _steps(self, scrub_pass: ScrubPass, bytes_per_s: int) -> AsyncGenerator[None]:
         """One scrub, from its position on. Each step is a slice. The node's own few records are always read."""
         throttle = ScrubThrottle(self._clock, bytes_per_s)
         started_at = self._clock.now() - scrub_pass.seconds
@@ -404,9 +404,7 @@ class Scrubber:
             await self._loop_throttle.spend(step.bytes, worked_s)
         await throttle.spend(step, haste=1, worked_s=0.0)
 
-    async def _checks_of(
-        self, scrub_pass: ScrubPass, group: int | None, rows_max: int
-    ) -> AsyncGenerator[ScrubStep, None]:
+    async def _checks_of(self, scrub_pass: ScrubPass, group: int | None, rows_max: int) -> AsyncGenerator[ScrubStep]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""
         checking = CheckContext(self._engine.snapshot, self._clock.now)
         for check, record in self._local_checks(checking, scrub_pass, group, rows_max):

@@ -8,16 +8,13 @@ Streams", 2017). It underestimates, by at most 2 / ITEMS_MAX of the total.
 from collections import Counter
 from collections.abc import Hashable
 from statistics import median_low
-from typing import Generic, TypeVar
 
 ITEMS_MAX = 256
 WINDOW_S = 10.0
 """Rates cover the current window and the one before."""
 
-Counted = TypeVar("Counted", bound=Hashable)
 
-
-class HeavyHitters(Generic[Counted]):
+class HeavyHitters[Counted: Hashable]:
     """Estimates the rates of the most frequent items.
 
     >>> seen = HeavyHitters(now=0.0)

@@ -23,7 +23,7 @@ class ScrubReports:
         self._scrubber = scrubber
         self._unhealthy = unhealthy
 
-    async def scrub(self, request: cluster_pb2.ScrubRequest) -> AsyncGenerator[cluster_pb2.ScrubProgress, None]:
+    async def scrub(self, request: cluster_pb2.ScrubRequest) -> AsyncGenerator[cluster_pb2.ScrubProgress]:
         """Implements `Cluster.Scrub`. Raises InvalidRequest, Unavailable, or Conflict if another scrub is running."""
         if request.node not in ("", self._node_name):
             message = f"this node is {self._node_name}; send the request to {request.node}"

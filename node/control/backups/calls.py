@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from google.protobuf.message import DecodeError, Message
 
@@ -16,8 +16,6 @@ from ...requests.router.router import LeaderAttempt, Router
 
 GROUPS_AT_ONCE = 64
 
-Answer = TypeVar("Answer")
-Decoded = TypeVar("Decoded", bound=Message)
 Handlers: TypeAlias = Mapping[str, Callable[[Request], Awaitable[Reply]]]
 
 
@@ -66,7 +64,9 @@ def matching_reply(request: Request, reply: Reply) -> Reply:
     return reply
 
 
-async def for_groups(groups: Iterable[int], run: Callable[[int], Coroutine[Any, Any, Answer]]) -> dict[int, Answer]:
+async def for_groups[Answer](
+    groups: Iterable[int], run: Callable[[int], Coroutine[Any, Any, Answer]]
+) -> dict[int, Answer]:
     """Run something for each group, some at a time. One that fails holds up no other, and its error is raised last."""
     listed, turns = list(groups), asyncio.Semaphore(GROUPS_AT_ONCE)
 
@@ -91,7 +91,7 @@ def mode_in(reply: BackupReply) -> ClusterMode:
     return mode
 
 
-def decode_reply(kind: type[Decoded], encoded: bytes) -> Decoded:
+def decode_reply[Decoded: Message](kind: type[Decoded], encoded: bytes) -> Decoded:
     """Decode a part of a reply. Raises RequestLost, so that another attempt is made."""
     try:
         return kind.FromString(encoded)

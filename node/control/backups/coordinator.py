@@ -121,7 +121,7 @@ class SnapshotCoordinator:
                         message = f"the partitions could not be held all at once in {failures} attempts: {error}"
                         raise error_for(Reason.NO_QUORUM, message) from error
                     await context.clock.sleep(pause_s)
-        except (RingholdError, asyncio.CancelledError):
+        except RingholdError, asyncio.CancelledError:
             if attempted and wanted.kept_from is None:  # a restore point that has failed only divides an interval
                 context.supervisor.spawn_request("instant_cleanup", self._clean_up(attempted, wanted), lambda: None)
             raise

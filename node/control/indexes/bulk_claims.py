@@ -109,7 +109,7 @@ class BulkClaims:
             doubtful = await self._take_free_claims(pages)
         except PEER_ERRORS:  # a full disk, overload or no leader, which every page would meet
             return False
-        except (RoundOutdated, Damaged):  # the builder looks at each group's catalog next
+        except RoundOutdated, Damaged:  # the builder looks at each group's catalog next
             return False
         await self._run_paced(partial(self._pass_page, page, doubtful) for page in pages)
         return any(page.group not in self._held_up for page in pages)

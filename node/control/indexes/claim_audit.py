@@ -170,7 +170,7 @@ class ClaimAudit:
                 group, name, _, _ = split_index_key(stored_key)
                 self._track_duplicate(IndexPart(group, name), stored_key)
 
-    async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep, None]:
+    async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep]:
         """Compare the unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
         slice_ = Slice()
         for name in sorted(self._unique_indexes(group)):
@@ -196,7 +196,7 @@ class ClaimAudit:
             return []  # the scrub of the replica's rows reports it
         return [each.stored_name for each in outline.definitions_in((READY,)) if each.unique]
 
-    async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep, None]:
+    async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep]:
         end = part.bounds.end
         while page := self._page(start, end):
             stored_keys = dict(held_entries(page))

@@ -297,7 +297,7 @@ class IndexService:
         wait_s = min(LIST_WAIT_S_MAX, (deadline - now) / 3)
         try:
             return await self.coordinator.reconcile(now + wait_s)
-        except (Unavailable, DataLoss):
+        except Unavailable, DataLoss:
             if not (found := await self.catalogs.read_available([SYSTEM_GROUP, *partitions], wait_s)):
                 raise
         newest = max((copy.stored.catalog for copy in found.values()), key=lambda each: each.version)

@@ -117,7 +117,7 @@ class PurgeWorker:
     async def _run(self, name: JobName, job: Job, work: Callable[[], Awaitable[None]]) -> None:
         try:
             await work()
-        except (Abandoned, NotLeader, LeadershipLost):  # the next request for it begins it anew, here or elsewhere
+        except Abandoned, NotLeader, LeadershipLost:  # the next request for it begins it anew, here or elsewhere
             del self._jobs[name]
             return
         except Obstacle as obstacle:

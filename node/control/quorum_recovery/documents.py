@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Sequence
-from typing import ClassVar, Protocol, TypeVar
+from typing import ClassVar, Protocol
 
 from pydantic import TypeAdapter
 from xxhash import xxh3_64_hexdigest
@@ -16,9 +16,6 @@ class Document(Protocol):
 
     KIND: ClassVar[str]
     """Written into the file, so that no other kind of document is read in its place."""
-
-
-Content = TypeVar("Content", bound=Document)
 
 
 class MalformedDocument(ValueError):
@@ -37,7 +34,7 @@ def encode_document(content: Document) -> bytes:
     return json.dumps(document, indent=1).encode() + b"\n"
 
 
-def decode_document(kind: type[Content], text: bytes) -> Content:
+def decode_document[Content: Document](kind: type[Content], text: bytes) -> Content:
     """The inverse of `encode_document`. Raises MalformedDocument."""
     return _content_of(kind, _parse(text))
 
@@ -47,7 +44,7 @@ def join_documents(documents: Sequence[bytes]) -> bytes:
     return documents[0] if len(documents) == 1 else b"[\n" + b",\n".join(documents) + b"]\n"
 
 
-def decode_documents(kind: type[Content], text: bytes) -> list[Content]:
+def decode_documents[Content: Document](kind: type[Content], text: bytes) -> list[Content]:
     """The inverse of `join_documents`. Raises MalformedDocument."""
     parsed = _parse(text)
     return [_content_of(kind, each) for each in (parsed if isinstance(parsed, list) and parsed else [parsed])]
@@ -62,7 +59,7 @@ def _parse(text: bytes) -> object:
         raise MalformedDocument("it is not JSON, or is truncated") from error
 
 
-def _content_of(kind: type[Content], document: object) -> Content:
+def _content_of[Content: Document](kind: type[Content], document: object) -> Content:
     if not isinstance(document, dict) or document.get("ringhold") != kind.KIND:
         raise MalformedDocument(f"it is not a Ringhold {kind.KIND}")
     if document.get("format") != FORMAT:

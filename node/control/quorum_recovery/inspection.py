@@ -136,7 +136,7 @@ def _read_system_topology(engine: Engine) -> Topology | None:
     """The topology in the system group's row; None if the node has no such replica, or the row is damaged."""
     try:
         return load_topology(engine)
-    except (Damaged, InvalidTopology):
+    except Damaged, InvalidTopology:
         return None
 
 

@@ -185,7 +185,7 @@ class NodeAdmission:
             if len(members) > 1:  # halve the list until the invalid member is found
                 return await self._commit(members[: len(members) // 2], placements)
             (self._postpone if isinstance(error, MajorityNeeded) else self._refuse)(members[0], str(error))
-        except (NotLeader, AnchorOutOfRange, LeadershipLost, Overloaded, Unavailable, TimeoutError):
+        except NotLeader, AnchorOutOfRange, LeadershipLost, Overloaded, Unavailable, TimeoutError:
             return False
         return True
 

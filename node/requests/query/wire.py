@@ -202,7 +202,7 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
     if sent.HasField("catalog"):
         try:
             raise CatalogDiffers(decode_catalog(sent.catalog))
-        except (ValueError, InvalidRequest):
+        except ValueError, InvalidRequest:
             return None
     pairs, rows = sent.pairs[:], sent.rows[:]
     if sent.is_sorting or sent.is_stopped or (rows and len(rows) != len(pairs)):

@@ -184,7 +184,7 @@ class Router:
         if self.groups.is_leader(group) and not self.groups.cold_rows(group, keys):
             try:
                 return self.groups.read(group, keys, bytes_max)
-            except (NotLeader, ReadMustWait):
+            except NotLeader, ReadMustWait:
                 pass  # it has no lease, or a row is damaged or locked: an attempt waits, or finds the next leader
         attempts: Attempts | None = None  # almost every read succeeds at once, and needs none
         began_at = self.clock.now()

@@ -87,7 +87,7 @@ class ClaimPredictor:
             return False
         try:
             return self._groups.read_stale(group, [key]).rows[0] is not None
-        except (NotLeader, DataLoss):  # this node has no healthy replica
+        except NotLeader, DataLoss:  # this node has no healthy replica
             return False
 
 

@@ -168,7 +168,7 @@ class ClaimingWrites:
         """Make the one attempt of the claims. Their finishes run beside the decisions of the commands."""
         try:
             decided = await self._coordinator.attempt(shared.plan, shared.until, shared.prepare_claims)
-        except (TryAgain, RingholdError):  # each command now runs alone, and gets the error if it concerns it
+        except TryAgain, RingholdError:  # each command now runs alone, and gets the error if it concerns it
             shared.end(is_committed=False)
             return
         shared.end(is_committed=decided.outcome.verdict is Verdict.APPLIED)

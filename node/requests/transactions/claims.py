@@ -10,7 +10,7 @@ be refused as duplicates, so that it computes later patches from the record that
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Branch,
@@ -30,8 +30,6 @@ from ...state.statemachine.unique_entries import TOO_MANY_CLAIMS, duplicate_refu
 from ..router.records import unreadable
 from .parts import AttemptParts, PartToPrepare, Prepared, TryAgain
 from .plans import CommitPlan, ProbedClaim, group_of_key, refuse
-
-Item = TypeVar("Item")
 
 KeysByEntry: TypeAlias = Mapping[bytes, Sequence[bytes]]
 
@@ -203,7 +201,7 @@ def preparation_of(group: int, entries: Iterable[bytes], keys: KeysByEntry) -> P
     )
 
 
-def in_parts(placed: Iterable[tuple[int, Item]], size_max: int) -> Iterator[tuple[int, list[Item]]]:
+def in_parts[Item](placed: Iterable[tuple[int, Item]], size_max: int) -> Iterator[tuple[int, list[Item]]]:
     """Sorts items with their groups into the order of locks, and cuts those of each group into lists.
 
     >>> list(in_parts([(2, "a"), (1, "c"), (1, "b"), (1, "a")], 2))

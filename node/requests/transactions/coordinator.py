@@ -184,10 +184,10 @@ class Coordinator:
         """Phase 1. Returns the command for the home, which also says what the parts have found, and lists them."""
         try:
             command = await prepare(plan, parts, topology)
-        except (asyncio.CancelledError, InDoubt):  # interrupted, but the home has been sent no decision
+        except asyncio.CancelledError, InDoubt:  # interrupted, but the home has been sent no decision
             self._take_over(self._abort_all(parts))
             raise
-        except (TryAgain, RingholdError):  # a part has met a lock, or has failed
+        except TryAgain, RingholdError:  # a part has met a lock, or has failed
             self._abort_later(parts.names)
             raise
         assert command.step is not None
@@ -204,7 +204,7 @@ class Coordinator:
             command.step.finished.extend(self._unneeded_decisions.pop(plan.home))
         try:
             return await self._router.propose(plan.home, command, deadline)
-        except (asyncio.CancelledError, InDoubt):  # it may be committed, so the parts must not simply be aborted
+        except asyncio.CancelledError, InDoubt:  # it may be committed, so the parts must not simply be aborted
             self._take_over(self._ask_home_and_finish(plan.home, parts))
             raise
         except KeysLocked as error:  # another transaction has locked one of the home's keys

@@ -302,7 +302,7 @@ class Observers:
         try:
             await self._read(observer, request, reply)
             self._keep(reply.observer, request)
-        except (NotComparable, CatalogDiffers, Damaged):  # the transaction's next query reports any damage
+        except NotComparable, CatalogDiffers, Damaged:  # the transaction's next query reports any damage
             reply.is_not_comparable = True
         finally:
             if observer.timer is None:

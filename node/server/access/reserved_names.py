@@ -68,7 +68,7 @@ class ReservedNames:
             if is_used is None and unused < UNUSED_PER_REQUEST_MAX:
                 try:
                     is_used = await self._is_used(user, name, deadline)
-                except (InvalidRequest, Conflict):  # the name is invalid or declared, which the write is told itself
+                except InvalidRequest, Conflict:  # the name is invalid or declared, which the write is told itself
                     unused += 1
                     continue
                 self._remember(user, name, is_used)

@@ -8,7 +8,7 @@ which saves its memory on nodes without users.
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from copy import copy
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from google.protobuf.message import Message
 
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
 TOKEN_FIELDS = ("next_page_token", "previous_page_token", "first_page_token")
 
-Response = TypeVar("Response", bound=Message)
-
 
 class PagedRequest(Protocol):
     """The request of any method that answers in pages."""
@@ -33,7 +31,7 @@ class PagedRequest(Protocol):
     page_token: bytes
 
 
-def with_encrypted_tokens(
+def with_encrypted_tokens[Response: Message](
     handler: Callable[..., Awaitable[Response]], secrets: ClusterSecrets
 ) -> Callable[..., Awaitable[Response]]:
     """Wrap a handler, so that the page tokens that users send and receive are encrypted."""

@@ -164,7 +164,7 @@ def read_block(decoder: HeaderDecoder, bytes_max: int) -> Generator[int, bytes, 
     return first_flags, stream, decoder.end_fragments()
 
 
-def read_fragments(decoder: HeaderDecoder, length: int) -> Generator[int, bytes, None]:
+def read_fragments(decoder: HeaderDecoder, length: int) -> Generator[int, bytes]:
     for start in range(0, length, FRAGMENT_BYTES_MAX):
         decoder.add_fragment((yield min(length - start, FRAGMENT_BYTES_MAX)))
 

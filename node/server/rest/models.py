@@ -4,7 +4,7 @@ api/openapi.json is made from the models of all routes, and has their docstrings
 """
 
 from collections.abc import Callable, Iterable
-from typing import Annotated, Any, Literal, TypeAlias, TypeVar
+from typing import Annotated, Any, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
@@ -12,9 +12,6 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.documents import json_forms
 
 from ...base.runtime.slices import ITEM_WORK, Slice
-
-Item = TypeVar("Item")
-Converted = TypeVar("Converted")
 
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
@@ -95,7 +92,7 @@ def age_fields(read: kv_pb2.Header | kv_pb2.ScanResponse | kv_pb2.GetByIndexResp
     return {"stale": True, "behind_ms": read.behind_ms if read.HasField("behind_ms") else None} if read.stale else {}
 
 
-async def in_slices(convert: Callable[[Item], Converted], items: Iterable[Item]) -> list[Converted]:
+async def in_slices[Item, Converted](convert: Callable[[Item], Converted], items: Iterable[Item]) -> list[Converted]:
     """Convert the items of a page or a batch, and let other requests run in between (P8)."""
     converted = []
     slice_ = Slice()

@@ -29,7 +29,7 @@ def further_members(data_dir: Path) -> dict[int, Identity]:
     """
     try:
         names = [DIRECTORY_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
-    except (FileNotFoundError, NotADirectoryError):  # whoever opens the directory reports that
+    except FileNotFoundError, NotADirectoryError:  # whoever opens the directory reports that
         return {}
     except OSError as error:
         raise directory_error(data_dir, error) from error

@@ -329,7 +329,7 @@ def _has_all_replicas(engine: Engine | None, topology: Topology | None, node_id:
 def _read_topology(engine: Engine) -> Topology | None:
     try:
         return stored_topology(engine, TOPOLOGY_KEY)
-    except (EngineFailed, Damaged, InvalidTopology):
+    except EngineFailed, Damaged, InvalidTopology:
         return None
 
 
@@ -337,7 +337,7 @@ def _read_members(engine: Engine) -> Sequence[Row]:
     try:
         load_known_members(engine)
         return engine.scan(MEMBER_PREFIX, prefix_end(MEMBER_PREFIX), limit=MEMBERS_PER_SCAN)
-    except (EngineFailed, Damaged):
+    except EngineFailed, Damaged:
         return ()
 
 
@@ -417,7 +417,7 @@ def _unreadable_records(engine: Engine) -> list[bytes]:
 def _is_readable(read: Callable[[bytes], object], stored: bytes) -> bool:
     try:
         read(stored)
-    except (Damaged, ValueError):
+    except Damaged, ValueError:
         return False
     return True
 

@@ -4,14 +4,10 @@ One round confirms all reads that arrived before the round was sent. Rounds are 
 messages carry group and term, so that a late response does not count for another round.
 """
 
-from typing import Generic, TypeVar
-
 from .configuration import Configuration
 
-Pending = TypeVar("Pending")
 
-
-class ReadIndexRounds(Generic[Pending]):
+class ReadIndexRounds[Pending]:
     """The reads of one group that wait for a round, and those of the round in flight."""
 
     def __init__(self) -> None:

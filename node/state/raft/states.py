@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 
@@ -15,8 +15,6 @@ from .log import Entry, Log
 from .messages import Outbound
 
 PENDING_BOUNDS_MAX = 8
-
-Pending = TypeVar("Pending")
 
 
 class Rng(Protocol):
@@ -117,7 +115,7 @@ class Writes(msgspec.Struct):
     """The term of this replica, and the last entry of its log, after these writes."""
 
 
-class Ready(msgspec.Struct, Generic[Pending]):
+class Ready[Pending](msgspec.Struct):
     """What the caller of a replica must carry out after an event, as in etcd's raft. The order does not matter."""
 
     writes: Writes | None = None
@@ -141,7 +139,7 @@ class Ready(msgspec.Struct, Generic[Pending]):
     """The number of entries that `take_committed` would return."""
 
 
-class CommittedEntry(msgspec.Struct, Generic[Pending], frozen=True):
+class CommittedEntry[Pending](msgspec.Struct, frozen=True):
     """An entry to apply. `pending`: its commands, if this replica has accepted them since its start."""
 
     entry: Entry

@@ -50,7 +50,7 @@ def project_row(row: bytes, chosen: Chosen) -> Sliced[bytes]:
     yield len(row)
     try:
         cut = b"{}" if is_cut_away else (yield from _project(value, chosen))
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         cut = yield from _project_lax_json(value, chosen)
     return with_expiry(plain[: len(plain) - len(value)] + cut, expiry_ms)
 

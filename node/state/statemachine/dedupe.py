@@ -112,7 +112,7 @@ class DedupeTable:
         for key, stored in reader.scan(self._share_prefix, end, limit=SHARES_PER_SCAN_MAX):
             try:
                 share = decode_share(verify_checksum(stored))
-            except (Damaged, ValueError):
+            except Damaged, ValueError:
                 continue  # reported by the scrub, and by the user's next command
             ratios[key.removeprefix(self._share_prefix)] = self._ratio_of(share)
         return max(ratios, key=ratios.__getitem__).decode(errors="replace")
@@ -334,7 +334,7 @@ def holds_values(stored: bytes, until_ms: int) -> bool:
     """Whether a record is from up to this log time, and has a row, a key, a counter's value or a message about one."""
     try:
         outcome = decode_stored_outcome(verify_checksum(stored))
-    except (Damaged, ValueError):
+    except Damaged, ValueError:
         return True
     has_values = any(each.row or each.number or each.message or each.other_key for each in outcome.results)
     return has_values and outcome.log_time_ms <= until_ms

@@ -119,7 +119,7 @@ def _entries_have_mark(content: bytes, mark: int) -> bool:
                 return False
             if not name.isascii():
                 split_component(name + END)[0].decode()
-    except (ValueError, error):
+    except ValueError, error:
         return False
     return start == end <= len(content)
 

@@ -86,7 +86,7 @@ class Rehearsal:
         """Predict the rows after a command whose patches, if any, have their results already. Raises Damaged."""
         try:
             yield from self._run_command(operations)
-        except (OtherBase, ReadTooMuch):  # a guard does not match, or the rows are too large: predict no change
+        except OtherBase, ReadTooMuch:  # a guard does not match, or the rows are too large: predict no change
             self.changes.clear()
 
     def _run_command(self, operations: Sequence[Operation]) -> Sliced[None]:

@@ -7,7 +7,6 @@ Only index entries have none, because their values are empty. See docs/internals
 
 from collections.abc import Sequence
 from operator import itemgetter
-from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 from xxhash import xxh3_64_digest
@@ -21,7 +20,6 @@ _FORMAT = bytes([FORMAT])
 _header_of = itemgetter(slice(HEADER_BYTES))
 _payload_of = itemgetter(slice(HEADER_BYTES, None))
 
-MessageKind = TypeVar("MessageKind", bound=Message)
 KINDS_WITHOUT_VALUES = (Kind.INDEX, Kind.EXPIRY)
 """Their rows are only keys, and have no checksum."""
 
@@ -56,7 +54,7 @@ def verify_checksums(stored: Sequence[bytes]) -> list[bytes]:
     return payloads
 
 
-def decode_message(kind: type[MessageKind], stored: bytes) -> MessageKind:
+def decode_message[MessageKind: Message](kind: type[MessageKind], stored: bytes) -> MessageKind:
     """Return the message in a stored value. Raises Damaged, also if only the checksum is right."""
     try:
         return kind.FromString(verify_checksum(stored))

@@ -237,7 +237,7 @@ class Engine(Reader, Protocol):
     def purge_bytes(self) -> int:
         """Return the free disk space that `purge` needs."""
 
-    def purge(self) -> AsyncGenerator[PurgeStep, None]:
+    def purge(self) -> AsyncGenerator[PurgeStep]:
         """Rewrite the files, so that none holds a key or a value that was deleted or overwritten before the first step.
 
         Changes no row. Yields after each bounded step, so that the caller sets the pace, and ends when the result is

@@ -212,6 +212,6 @@ async def test_no_depth_raises_a_recursion_error(depth, wrap):
                     await call()
                 except RecursionError:
                     failed.append((space.codec, kind, name))
-                except (RingholdError, ValueError, TypeError):
+                except RingholdError, ValueError, TypeError:
                     continue
     assert not failed

@@ -3,14 +3,13 @@
 from dataclasses import dataclass, field, make_dataclass
 from decimal import Decimal
 from functools import partial
-from typing import Annotated, Final, Generic, TypeVar
+from typing import Annotated, Final, Generic, TypeAliasType, TypeVar
 
 import msgspec
 import pytest
 from model.cluster import client_of
 from pydantic import BaseModel, Field
 from support.virtual_time import virtual_time
-from typing_extensions import TypeAliasType
 
 from ringhold import ChangeRefused, Index, ModelMismatch
 from ringhold.api.client._collections.indexes.declarations import indexes_of_model

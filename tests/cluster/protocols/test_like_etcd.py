@@ -188,7 +188,7 @@ def check_script(store: Ringhold | Etcd, column: int) -> None:
             words = ["put", words[1], "x" * int(words[2])]
         try:
             answer = " ".join(store.run(words)) or "-"
-        except (InvalidRequest, HTTPError):
+        except InvalidRequest, HTTPError:
             answer = "error"
         assert answer == answers.split(" | ")[column], operation
 

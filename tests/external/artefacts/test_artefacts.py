@@ -181,7 +181,7 @@ def light(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
     lowest = re.findall(r"^Requires-Dist: ([\w-]+)\S*>=([\d.]+)$", metadata, re.MULTILINE)
     assert {"grpcio", "protobuf"} <= dict(lowest).keys()
     python = suitable_interpreter() if request.param == "lowest" else sys.executable
-    assert python, "the oldest grpcio has wheels only for Python 3.11 and 3.12: put one on the PATH"
+    assert python, "the oldest grpcio has wheels only up to Python 3.14: put that on the PATH"
     environment = Environment(tmp_path_factory.mktemp(request.param), python)
     environment.install(LIGHT_WHEEL, *(f"{name}=={version}" for name, version in lowest if request.param == "lowest"))
     print(installed := environment.versions())

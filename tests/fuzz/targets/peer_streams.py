@@ -39,7 +39,7 @@ class PeerEnd:
     """The other end of a stream. Its node knows the cluster secret."""
 
     choices: Choices
-    kind: type[Frame] | type[RaftFrame] | type[Heartbeat]
+    kind: type[Frame | RaftFrame | Heartbeat]
     challenge: bytes = b""
     has_sent_hello: bool = False
 

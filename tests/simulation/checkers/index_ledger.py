@@ -21,7 +21,7 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from math import inf
 from operator import itemgetter
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias
 
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
@@ -47,8 +47,6 @@ from ..world.patches import patched
 from ..world.simulator import Simulator
 from .history import Entry
 from .index_model import Definition, Fields, entries_under, merged, object_in
-
-State = TypeVar("State")
 
 GROUPS = tuple(map(group_of_partition, range(PARTITIONS)))
 TAGS = range(8)
@@ -368,7 +366,7 @@ class Ledger:
             yield f"{state} is written with the entries {sorted(derived)}, not {sorted(expected)}"
 
 
-def since_index(states: Sequence[tuple[int, State]], index: float) -> list[State]:
+def since_index[State](states: Sequence[tuple[int, State]], index: float) -> list[State]:
     """The state after the entry with this index, and all later ones."""
     return [state for _, state in states[bisect_right(states, index, key=itemgetter(0)) - 1 :]]
 

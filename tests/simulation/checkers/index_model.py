@@ -52,7 +52,7 @@ def rows_of(document: dict[str, Any], fields: tuple[str, ...]) -> list[Fields] |
         document = completed(document, path, dict(each.split("=") for each in field.split(":") if "=" in each))
     try:
         rows = [tuple(map(partial(value_at, flat), paths, fields)) for flat in unwound(document, paths)]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     return [row for row in rows if row[0] is not None]
 

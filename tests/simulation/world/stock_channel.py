@@ -108,7 +108,7 @@ class StockChannel:
                 address = None
                 await asyncio.sleep(RECONNECT_S)
                 continue
-            except (ConnectionLost, TimeoutError):  # before the deadline, keepalive has ended the connection
+            except ConnectionLost, TimeoutError:  # before the deadline, keepalive has ended the connection
                 code = Code.UNAVAILABLE if now() < deadline else Code.DEADLINE_EXCEEDED
                 return code, error_for("CONNECTION_LOST", "no answer came")
             if reply[:1] == b"\x00":

@@ -115,7 +115,7 @@ class Connection:
 
 
 AnyFrame: TypeAlias = Frame | RaftFrame
-FRAMES: Mapping[Channel, type[Frame] | type[RaftFrame]] = {Channel.REQUESTS: Frame, Channel.RAFT: RaftFrame}
+FRAMES: Mapping[Channel, type[Frame | RaftFrame]] = {Channel.REQUESTS: Frame, Channel.RAFT: RaftFrame}
 """The type of the frames, by channel."""
 
 

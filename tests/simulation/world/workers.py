@@ -91,11 +91,11 @@ class WorkerPool:
         if self._pool is not None:
             self._pool.shutdown(cancel_futures=True)
 
-    def run_seeds(self, seeds: Iterable[int], *, bug: str | None = None) -> Generator[RunResult, None, None]:
+    def run_seeds(self, seeds: Iterable[int], *, bug: str | None = None) -> Generator[RunResult]:
         """The results in the order of the seeds, as soon as they are available."""
         return self.map(run_seed if bug is None else partial(run_with_bug, bug=bug), seeds)
 
-    def map(self, run: Callable[[Item], Outcome], items: Iterable[Item]) -> Generator[Outcome, None, None]:
+    def map(self, run: Callable[[Item], Outcome], items: Iterable[Item]) -> Generator[Outcome]:
         """`run(item)` for each item, in order. `run` must be importable by other processes."""
         if self._pool is None:
             yield from map(run, items)

@@ -67,7 +67,7 @@ async def values(client: AsyncClient) -> list[bytes]:
 WITH_MODELS = """
 from dataclasses import dataclass
 
-from typing_extensions import assert_type
+from typing import assert_type
 
 from ringhold import AsyncClient, Change, Client, Collection, Delete, Get, Record, Set, TransactionScope
 
@@ -107,7 +107,7 @@ def typed_keys(client: Client) -> Collection[User]:
 
 def programs() -> dict[str, str]:
     """Each Python block that imports from `ringhold`, by a file name for it."""
-    found = {"records.py": f"from typing_extensions import assert_type\n{WITHOUT_RECORDS}"}
+    found = {"records.py": f"from typing import assert_type\n{WITHOUT_RECORDS}"}
     found |= {"typed_models.py": WITH_MODELS}
     found |= {path.name: path.read_text() for path in (ROOT / "examples" / "conduit").glob("*.py")}
     for page in PAGES:
@@ -143,7 +143,7 @@ def test_mypy_finds_nothing(folder: Path) -> None:
 @pytest.mark.exhaustive
 def test_pyright_finds_nothing(folder: Path) -> None:
     """basedpyright, a pyright that includes Node.js, reports no errors in pyright's strict mode."""
-    (folder / "pyrightconfig.json").write_text(json.dumps({"typeCheckingMode": "strict", "pythonVersion": "3.11"}))
+    (folder / "pyrightconfig.json").write_text(json.dumps({"typeCheckingMode": "strict", "pythonVersion": "3.14"}))
     found = json.loads(run(folder, "basedpyright", "--outputjson", "--pythonpath", sys.executable))
     problems = [f"{Path(each['file']).name}: {each['message']}" for each in found["generalDiagnostics"]]
     assert problems == []

@@ -4,7 +4,6 @@ import random
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import pairwise
-from typing import TypeVar
 
 import pytest
 from support.gossip import member
@@ -40,7 +39,6 @@ from ringhold.gossip.core.push_pull import digest_of
 
 ALIVE, SUSPECT, DEAD, LEFT = MemberState
 LOCAL = member("a", generation=3, nonce=33)
-E = TypeVar("E")
 
 
 def core(*others: Member, config: GossipConfig | None = None, seeds: Iterable[str] = ()) -> Membership:
@@ -75,7 +73,7 @@ def answer(made: Membership, sender: Member, *updates: MemberUpdate, now: float 
     return made.handle(AnswerReceived(sent, Ack(sender, updates)), now)
 
 
-def only(kind: type[E], effects: Iterable[object]) -> list[E]:
+def only[E](kind: type[E], effects: Iterable[object]) -> list[E]:
     return [effect for effect in effects if isinstance(effect, kind)]
 
 

@@ -11,9 +11,7 @@ from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
-
-from typing_extensions import TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
 
 from ringhold.api.errors import (
     ConditionNotMet,
@@ -974,7 +972,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
             return self.client.count_by_value(**query)
 
         def count(text: str) -> Counts:
-            found = self.client.count_by_value(**query | {"filter": text})
+            filtered: dict[str, Any] = query | {"filter": text}
+            found = self.client.count_by_value(**filtered)
             return Counter({None if it is None else encode_index_value(it): number for it, number in found})
 
         if (counts := counted_by_nodes(wanted, count)) is None:

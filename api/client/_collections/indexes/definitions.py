@@ -192,7 +192,7 @@ class ModelIndexField:
             return value
         try:
             return json_form(value, self._within)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise self._error(f"can't be {given!r}, which has no form in JSON") from None
 
     def _index_value(self, value: Any) -> Any:

@@ -177,7 +177,7 @@ def _parsed(field: FieldDescriptor, value: Any) -> Any:
             raise field.error(f"has a serializer, so {value!r} does not say which {kind.__name__} is meant")
         try:
             return loaded_as(kind, value, field.within)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             remedy = ": compare its fields" if has_many_forms(kind) else ""
             raise field.error(f"has the type {kind.__name__}, so it can't be {value!r}{remedy}") from None
     conversions = set(map(conversion_of, field.kinds))
@@ -269,7 +269,7 @@ def _number_operand(field: FieldDescriptor, value: float | Decimal) -> Any:
 def _object_operand(field: FieldDescriptor, value: Any, *, is_bound: bool) -> Any:
     try:
         written = json_form(value, field.within)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise field.error(f"can't be {value!r}, which has no form in JSON") from None
     if isinstance(value, UUID):
         return {"$uuid": str(value)}

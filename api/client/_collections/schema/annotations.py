@@ -87,7 +87,7 @@ def undefined_names(model: type, seen: set[type]) -> Iterator[UndefinedName]:
                 if not _is_overridden(model, owner, attribute):
                     yield UndefinedName(owner, attribute, error.name or "")
                 continue
-            except (TypeError, AttributeError, SyntaxError):  # no name is missing, and msgspec may accept it
+            except TypeError, AttributeError, SyntaxError:  # no name is missing, and msgspec may accept it
                 continue
             for kind in (get_origin(each) or each for each in parts):
                 if (is_model(kind) or is_typeddict(kind)) and kind not in seen:

@@ -283,7 +283,7 @@ class FieldDescriptor:
             return Default.UNKNOWN
         try:
             return json_form(default, self.within)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return Default.UNKNOWN
 
     def check_has_name(self) -> None:

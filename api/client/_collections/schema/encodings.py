@@ -117,7 +117,7 @@ def written_for(fields: Sequence[ModelField], value: Any) -> Any:
             if container is not None and not isinstance(written, list):
                 return MISSING
             written = written if container is None else written[0]
-    except (TypeError, ValueError, LookupError, AttributeError, InvalidRequest):
+    except TypeError, ValueError, LookupError, AttributeError, InvalidRequest:
         return MISSING
     return written
 
@@ -128,7 +128,7 @@ def loaded_for(field: ModelField, stored: Any) -> Any:
         return MISSING
     try:
         return validator.validate_json(encode_json(stored))
-    except (TypeError, ValueError, LookupError, AttributeError, ArithmeticError):
+    except TypeError, ValueError, LookupError, AttributeError, ArithmeticError:
         return MISSING
 
 

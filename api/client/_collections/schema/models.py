@@ -15,11 +15,23 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, NotRequired, Required, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Final,
+    NotRequired,
+    ReadOnly,
+    Required,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 import msgspec
 from msgspec import Raw
-from typing_extensions import Format, ReadOnly, get_annotations, is_typeddict
+from typing_extensions import Format, get_annotations, is_typeddict
 
 from ringhold.api.errors import format_key
 from ringhold.core.language.arguments import encodable_scalar, wrong_type

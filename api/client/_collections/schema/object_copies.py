@@ -11,19 +11,17 @@ import copy
 from collections import OrderedDict, deque
 from collections.abc import Callable, Container, Hashable
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from .models import MODELS_CACHED_MAX, SCALARS, is_attrs, is_model, model_fields
 
-Value = TypeVar("Value")
-
 DICT_VALUES: Any = type({}.values())
 PLAIN_SETTERS = (dict.__setitem__, OrderedDict.__setitem__, list.__setitem__, deque.__setitem__)
 
 
-def detached(value: Value) -> Value:
+def detached[Value](value: Value) -> Value:
     """A copy of the containers and the objects of models in `value`. No validator or constructor runs.
 
     >>> cart = {"lines": [["pen"]], "token": object()}
@@ -126,11 +124,11 @@ class _Copier:
                 attributes[name] = each.copy()
 
 
-def _copy_if_possible(copier: Callable[[Value], Value], value: Value) -> Value:
+def _copy_if_possible[Value](copier: Callable[[Value], Value], value: Value) -> Value:
     """A class may refuse to be copied, or fail at it. Its objects can still be written, so they are shared."""
     try:
         return copier(value)
-    except (TypeError, ValueError, LookupError, AttributeError, RuntimeError, copy.Error):
+    except TypeError, ValueError, LookupError, AttributeError, RuntimeError, copy.Error:
         return value
 
 

@@ -147,7 +147,7 @@ def is_same_value(meant: Any, found: Any) -> bool:
         return not meant - found  # `==` is false for a time in the hour that a change of the clocks repeats
     try:
         return bool(meant == found)
-    except (ValueError, ArithmeticError):  # an array of numpy, or a signaling NaN
+    except ValueError, ArithmeticError:  # an array of numpy, or a signaling NaN
         return False
 
 

@@ -149,7 +149,7 @@ def default_json(steps: Sequence[ModelField], within: Any) -> str | None:
     try:
         # The order of a set differs between processes.
         texts = sorted({json.dumps(json_form(each, within), ensure_ascii=False) for each in values})
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     text = texts[0] if len(texts) == 1 else f"[{','.join(texts)}]"
     for name in reversed([each.stored_name for each in inner if each.stored_name]):

@@ -142,7 +142,7 @@ def plain_json(field: ModelField, value: object) -> bytes | None:
     try:
         given = value if has_no_validators(field.owner, field.name) else detached(value)
         meant, text, found = write_and_load(field, given)
-    except (TypeError, ValueError, RecursionError):  # the patch of the loaded object names the problem
+    except TypeError, ValueError, RecursionError:  # the patch of the loaded object names the problem
         return None
     if not is_same(meant, found) or text.startswith(b"{") or (text == b"null" and field.default is not None):
         return None

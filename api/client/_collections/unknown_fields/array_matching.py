@@ -6,7 +6,7 @@ the application does afterwards is traced by identity (part_origins.py). Values 
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.json import encode
 
@@ -16,8 +16,6 @@ from .trial_loads import TRIALS_MAX
 
 PAIRS_MAX = 100_000
 """Limits the pairs of elements that one shared value suggests. In a long array, a common value identifies nothing."""
-
-Item = TypeVar("Item")
 
 
 def stored_positions(stored: list[Any], loaded: list[Any], is_skipped: Callable[[set[int]], bool]) -> dict[int, int]:
@@ -57,7 +55,7 @@ def equal_pairs(old: Mapping[int, Hashable], new: Mapping[int, Hashable]) -> dic
     return {target: source for group in groups for target, source in zip(*group, strict=True)}
 
 
-def grouped(keys: Mapping[Item, Hashable]) -> defaultdict[Hashable, list[Item]]:
+def grouped[Item](keys: Mapping[Item, Hashable]) -> defaultdict[Hashable, list[Item]]:
     """Returns the positions, or other items, that have each key."""
     groups = defaultdict(list)
     for position, key in keys.items():

@@ -90,4 +90,5 @@ def _hashable(value: Any) -> Hashable:
         hash(value)
     except TypeError:
         return () if isinstance(value, (*ARRAYS, dict)) else id(value)
-    return type(value), value
+    kind: type = type(value)
+    return kind, value

@@ -104,7 +104,7 @@ class ModelEdit:
             if isinstance(present, datetime):  # `<` ignores which of two equal hours a change of the clocks means
                 return bool((meant - present).total_seconds() * (1 if self.kind is EditKind.MAXIMUM else -1) > 0)
             return bool(meant < present if self.kind is EditKind.MINIMUM else meant > present)
-        except (TypeError, ArithmeticError):
+        except TypeError, ArithmeticError:
             raise self._mismatch(f"the value of the record can't be compared with {self._given!r}") from None
 
     def _edited_elements(self, elements: list[Any]) -> list[Any]:

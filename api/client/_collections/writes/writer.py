@@ -303,6 +303,6 @@ def never_meant(value: Any) -> str | None:
 def has_json_form(value: object) -> bool:
     try:
         unchecked_json(None if value is msgspec.UNSET else value)
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         return False
     return True

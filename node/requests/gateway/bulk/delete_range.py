@@ -77,7 +77,7 @@ class RangeDeletes:
             count, cursors = await self._delete(position, bounds, owner_of(user), deadline)
             added = range(position.next_partition, topology.partitions)[: PARTITIONS_PER_PAGE - len(cursors)]
             cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
-        except (InvalidRequest, DataLoss):
+        except InvalidRequest, DataLoss:
             raise
         except ReadOnly as error:
             raise read_only_error(error) from error

@@ -50,7 +50,7 @@ def note_in(outcome: Outcome) -> Note | None:
         return None
     try:
         return _decode_note(content)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

@@ -218,7 +218,7 @@ class KeyPages:
 def failures_as_incomplete() -> Iterator[None]:
     try:
         yield
-    except (InvalidRequest, DataLoss):
+    except InvalidRequest, DataLoss:
         raise
     except ReadOnly as error:
         raise read_only_error(error) from error

@@ -1,7 +1,7 @@
 """Fills the fields that the responses of Scan, GetByIndex and Query have in common, and their explanations."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.indexes.time_zones import abbreviated
@@ -20,8 +20,6 @@ from ..planning.plans import Plan
 from ..planning.sort_planning import PlannedSort
 from .pipeline_types import QueryResult, QuerySelection
 from .scatter_gather import GatheredPage
-
-Item = TypeVar("Item")
 
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse | queries_pb2.QueryResponse
 
@@ -61,7 +59,7 @@ def mark_as_stale(response: PageResponse) -> None:
         response.behind_ms = 0
 
 
-async def fill_messages(
+async def fill_messages[Item](
     fill: Callable[[Sequence[Item]], None], items: Sequence[Item], plan: Plan, work: int = ITEM_WORK
 ) -> None:
     """Let `fill` decode the items, with pauses (P8). Raises Incomplete."""

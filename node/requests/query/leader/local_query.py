@@ -21,7 +21,7 @@ from contextlib import closing
 from enum import Enum, auto
 from functools import partial
 from math import inf
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -74,7 +74,6 @@ AGGREGATE_S_MAX = 0.2
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
 
-Result = TypeVar("Result")
 
 NO_MATCHES = NodeMatches((), has_more=False)
 NO_COUNTS: Sequence[GroupCount] = ()
@@ -464,7 +463,7 @@ def reusable_bytes(answer: NodeAnswer) -> int | None:
     return None if answer.refused else response_bytes(answer.answer.matches)
 
 
-async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
+async def wait_until[Result](until: float, waiting: Awaitable[Result]) -> Result:
     """Await something with a deadline on the event loop's clock. Raises TimeoutError."""
     async with asyncio.timeout_at(None if until == inf else until):
         return await waiting

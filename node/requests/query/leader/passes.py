@@ -10,15 +10,11 @@ postponed, a row is damaged, or the engine has closed the shared view.
 
 import asyncio
 from collections.abc import Callable, Hashable
-from typing import Generic, TypeVar
 
 from ringhold.node.state.storage.engine import EngineView
 
-Wanted = TypeVar("Wanted", bound=Hashable)
-Checked = TypeVar("Checked")
 
-
-class QueryPass(Generic[Wanted, Checked]):
+class QueryPass[Wanted: Hashable, Checked]:
     """A shared view, and what was checked for each kind of query when it was opened. Both are None until it begins."""
 
     def __init__(self) -> None:
@@ -35,7 +31,7 @@ class QueryPass(Generic[Wanted, Checked]):
                 self.view.close()
 
 
-class Passes(Generic[Wanted, Checked]):
+class Passes[Wanted: Hashable, Checked]:
     """Forms the passes. `check` says what a view opened now may be read for, or None if the query must read alone."""
 
     def __init__(self, *, open_view: Callable[[], EngineView], check: Callable[[Wanted], Checked | None]) -> None:

@@ -239,7 +239,8 @@ class CriteriaPlanning:
         if self._is_catalog_current or (isinstance(equality.value, str) and not is_usual_text(equality.value)):
             return None
         user = wanted.user and wanted.user.user
-        return wanted.criteria.prefix, wanted.criteria.hash_tag, equality.field, type(equality.value), user
+        kind: type = type(equality.value)
+        return wanted.criteria.prefix, wanted.criteria.hash_tag, equality.field, kind, user
 
     def _remember(self, shape: Hashable, chosen: IndexChoice, planned: QueryPlan, catalog: KnownCatalog) -> None:
         wanted = self._wanted

@@ -291,7 +291,7 @@ def _of_operand(field: IndexField, operator: Operator, operand: Operand) -> Valu
             return _of_time(field, operator, operand)
         if operand.conversion in (None, field.conversion):
             return _related(operator, encode_index_value(value))
-    except (InvalidRequest, OverflowError):  # the operand is beyond the values that an index can have
+    except InvalidRequest, OverflowError:  # the operand is beyond the values that an index can have
         pass
     return ANY_VALUE
 

@@ -107,7 +107,8 @@ def shape_of(condition: Condition) -> Hashable:
         case Compare():
             return condition.path, condition.operator, _kind(condition.operand)
         case And() | Or():
-            return type(condition), *map(shape_of, condition.parts)
+            kind: type = type(condition)
+            return kind, *map(shape_of, condition.parts)
         case OneOf():
             return OneOf, condition.path, len(condition.operands), frozenset(map(_kind, condition.operands))
         case Prefix():

@@ -260,7 +260,7 @@ class RocksdbEngine:
         with self._guard:
             return self._room.needed_bytes()
 
-    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+    async def purge(self) -> AsyncGenerator[PurgeStep]:
         """See purging.py."""
         self._is_purging = True
         try:

@@ -11,7 +11,6 @@ import struct
 from collections.abc import Iterable
 from itertools import islice
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from rocksdict import Rdict
 
@@ -21,8 +20,6 @@ from ..engine import WriteBatch
 from ..keyspace import Bounds, Kind
 from .options import MIB
 from .views import scan_forward
-
-Change = TypeVar("Change")
 
 RECORD = struct.Struct(">QQ")
 """The number of RocksDB's newest OPTIONS file, and the estimate."""
@@ -41,7 +38,7 @@ WITHOUT_VALUES = (Kind.INDEX.bounds.start, Kind.EXPIRY.bounds.start)
 """The size of these rows is known without a lookup, which could wait for the disk."""
 
 
-class Sampler(Generic[Change]):
+class Sampler[Change]:
     """Picks each of the first `exact` changes, every second of the next `exact`, then every third, and so on.
 
     So a few changes are measured exactly, and the cost of many grows with the logarithm of their number.

@@ -148,7 +148,7 @@ class SqliteEngine:
         """A purge first deletes the second file of an earlier rewrite, such as that of a purge that was stopped."""
         return max(0, rewrite_bytes(self._used_bytes()) - self._second_file_bytes())
 
-    async def purge(self) -> AsyncGenerator[PurgeStep, None]:
+    async def purge(self) -> AsyncGenerator[PurgeStep]:
         """Rewrite the file. Nothing else is certain: SQLite leaves old bytes in free pages, and within used ones."""
         async with self._maintaining:
             while self._has_replaced_file():

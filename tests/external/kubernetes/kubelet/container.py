@@ -116,7 +116,7 @@ class Container:
         try:
             self._pid = int(Path(f"/proc/{outer}/task/{outer}/children").read_text())
             return Path(f"/proc/{self._pid}/comm").read_text().strip() not in BEFORE_THE_COMMAND
-        except (OSError, ValueError):  # not forked yet, or ended already
+        except OSError, ValueError:  # not forked yet, or ended already
             return False
 
     def _mount(self, mount: dict, variables: dict[str, str]) -> tuple[Path, str, str]:
@@ -191,7 +191,7 @@ class Container:
                         return process.returncode == 0
                     case {"sleep": {"seconds": seconds}}:
                         return await asyncio.sleep(seconds, True)
-        except (ClientError, OSError):
+        except ClientError, OSError:
             return False
         raise AssertionError(f"the stand-in does not know {action}")
 

@@ -166,7 +166,7 @@ class Commands(RuleBasedStateMachine):
         self.write()
         try:
             return self.site.point()
-        except (backup.FollowerSuperseded, backup.BackupDamaged):
+        except backup.FollowerSuperseded, backup.BackupDamaged:
             self.site.restart_archiver()
             return self.site.point()
 

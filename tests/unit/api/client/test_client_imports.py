@@ -16,7 +16,7 @@ HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog",
 MODULES_MAX = 252
 """It stands for the time of the import, which depends on the machine."""
 
-STANDARD_MODULES_MAX = {(3, 11): 125, (3, 12): 126, (3, 13): 126, (3, 14): 130}
+STANDARD_MODULES_MAX = {(3, 14): 130}
 """Those of the standard library, which each version of Python divides differently."""
 
 

@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from itertools import count
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 import pydantic
@@ -407,10 +407,7 @@ def test_the_defaults_of_a_loaded_dataclass_are_written():
     assert json.loads(ModelWriter(Shop, "refuse").encode(loaded)) == stored
 
 
-Content = TypeVar("Content")
-
-
-class Box(BaseModel, Generic[Content]):
+class Box[Content](BaseModel):
     content: Content
 
 

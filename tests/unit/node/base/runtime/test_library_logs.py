@@ -65,7 +65,7 @@ async def throw(port: int, junk: bytes) -> None:
     try:
         async with asyncio.timeout(0.1):
             await reader.read(100)
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         """No answer is fine."""
     writer.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))
     writer.close()

@@ -83,7 +83,7 @@ async def test_a_process_on_an_old_disk_is_refused(name: str, other_restarts: bo
 
 
 @pytest.mark.parametrize("kind", [Frame, Heartbeat])
-async def test_the_refusal_contains_the_reported_position(kind: type[Frame] | type[Heartbeat]) -> None:
+async def test_the_refusal_contains_the_reported_position(kind: type[Frame | Heartbeat]) -> None:
     """Then the stream ends with PERMISSION_DENIED and a reason."""
     async with peers("b") as (b,), manual_streams(b.address, as_tethers=True) as caller:
         b.transport.set_peers({"a": UNUSED_ADDRESS})

@@ -55,7 +55,7 @@ HELLO = of_generation(1)
 
 
 @pytest.mark.parametrize("kind", [Frame, RaftFrame])
-async def test_both_ends_send_frames_in_order(kind: type[Frame] | type[RaftFrame]) -> None:
+async def test_both_ends_send_frames_in_order(kind: type[Frame | RaftFrame]) -> None:
     """The node with the lower id opens the stream. Frames arrive in order in both directions."""
     async with peers("a", "b") as (a, b):
         connect_all(a, b)

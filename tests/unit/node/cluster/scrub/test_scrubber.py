@@ -596,7 +596,7 @@ async def test_no_record_is_checked_after_its_replica_has_given_up_its_rows(monk
         assert was_healthy == [True]
 
 
-async def reports_of(scrubs: AsyncGenerator[ScrubProgress, None]) -> list[ScrubProgress]:
+async def reports_of(scrubs: AsyncGenerator[ScrubProgress]) -> list[ScrubProgress]:
     return [report async for report in scrubs]
 
 

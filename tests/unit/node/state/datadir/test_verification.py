@@ -79,7 +79,7 @@ class Disk:
                 random_bits=self._random_bits,
                 log=self._log,
             ).open()
-        except (DataDirectoryError, EngineFailed):
+        except DataDirectoryError, EngineFailed:
             folder.close()
             raise
 
