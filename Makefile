@@ -16,7 +16,7 @@ endif
 # Modules are compiled at their first import. Many images set this variable, and then each process would compile them.
 unexport PYTHONDONTWRITEBYTECODE
 
-PYTHON ?= python3
+PYTHON ?=
 WORKERS ?= 3
 EVERY ?= 1
 STAGES ?=

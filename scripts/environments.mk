@@ -1,9 +1,12 @@
 # The virtual environments below .venv/, and the functions with which targets install and run programs.
 # The environment NAME has the wheel with the extras EXTRAS_NAME, and the dependency groups GROUPS_NAME of pyproject.toml.
 
+# The commands of a version of Python, for the shell. pyenv's shims run only the version in .python-version.
+pythons = python$(1) "$$(pyenv root 2>/dev/null)"/versions/*/bin/python$(1)
+
 # The first that runs, is new enough and can make environments; a name on PATH alone says nothing of the three.
-# Python 3.15 comes last, because it lacks RocksDB.
-INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.15; do \
+# Python 3.14 comes before the machine's default, because 3.15 lacks RocksDB.
+INTERPRETER := $(shell for name in $(PYTHON) $(call pythons,3.14) python3 $(call pythons,3.15); do \
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 14))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 ENVIRONMENT_PYTHON = $(INTERPRETER)
@@ -87,7 +90,7 @@ ALL_TIERS := -m ""
 
 $(PYTHON_STAMP):
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.14 or newer with its venv module (Debian: apt install" \
-		"python3-venv); none of $(PYTHON), python3.14 and python3.15 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
+		"python3-venv); there is none on the PATH or known to pyenv. Name one: make PYTHON=..." >&2; exit 1; }
 	mkdir -p .venv
 	rm -f .venv/made-with-*
 	touch $@

@@ -98,10 +98,10 @@ test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no
 test-properties: installed ## The properties with more examples, which are new in each run.
 	$(PYTEST) --numprocesses=$(WORKERS) $(TIERS_OF_CI) --hypothesis-profile=exhaustive --timeout=900 tests/property
 
-# The newest such Python of another version. pyenv puts only its selected versions on the PATH.
+# The newest such Python of another version.
 OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_info[1])'); \
 	for minor in 15 14; do [ $$minor = $$own ] || \
-		for name in python3.$$minor "$$(pyenv root 2>/dev/null)"/versions/*/bin/python3.$$minor; do \
+		for name in $(call pythons,3.$$minor); do \
 			"$$name" -c 'import ensurepip, venv' >/dev/null 2>&1 && echo "$$name" && break 2; done; done)
 
 .PHONY: test-other-python

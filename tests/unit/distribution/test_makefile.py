@@ -73,6 +73,31 @@ def test_rocksdb_is_installed_only_where_it_has_a_wheel(has_wheel: bool, tmp_pat
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(
+    ("working", "arguments", "chosen"),
+    [
+        (["pyenv/versions/3.15.1/bin/python3.15"], [], "pyenv/versions/3.15.1/bin/python3.15"),
+        (["bin/python3"], [], "python3"),
+        (["bin/python3", "bin/python3.14"], [], "python3.14"),
+        (["bin/python3", "bin/python3.14"], ["PYTHON=python3"], "python3"),
+    ],
+    ids=["pyenv without 3.14", "only the default", "3.14 before the default", "named"],
+)
+def test_the_choice_of_python(working: list[str], arguments: list[str], chosen: str, tmp_path: Path, monkeypatch):
+    """The other commands fail, like pyenv's shims when the version in .python-version is not installed."""
+    copy_makefiles(tmp_path)
+    scripts = {f"bin/python{version}": "exit 127" for version in ("3", "3.14", "3.15")}
+    scripts |= {"bin/pyenv": "echo pyenv"} | dict.fromkeys(working, f'exec {sys.executable} "$@"')
+    for name, command in scripts.items():
+        script = tmp_path / name
+        script.parent.mkdir(parents=True, exist_ok=True)
+        script.write_text(f"#!/bin/sh\n{command}\n")
+        script.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
+    assert f"{chosen} -m venv .venv/demo" in make(tmp_path, "--dry-run", "demo", *arguments).splitlines()
+
+
+@pytest.mark.long
 def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:
     """The command line wins over a dose."""
     monkeypatch.setenv("DOSE", "small")  # as when a release runs this test
