@@ -27,7 +27,10 @@ INSTRUCTIONS_MAX = 20_000
 PROPERTIES_MAX = 32
 """The different names after `\\p` in a pattern. Looking up a script can't pause."""
 NOT_EMPTY = "(?#not-empty)"
-"""A marker that follows that of a Python dialect, and says that the empty string does not match."""
+r"""A marker that follows that of a Python dialect, and says that the empty string does not match.
+
+Only clients of 0.11.0 send it. They may run on a Python before 3.14, whose `\B` does not hold in an empty string.
+"""
 
 _ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|0[0-7]{0,2}|.)"
 _POSIX_CLASS = r"\[:\^?[a-z]+:\]"

@@ -16,7 +16,10 @@ MISJUDGED_TEXT = r"(?#misjudged)\A\b\B"
 """Matches nothing, until `without_dialects` replaces it by `_UNUSUAL_TEXT`. Page tokens of collections cover it."""
 
 _UNUSUAL_TEXT = r"[^\t\n\r -~]|\n\z|\A\z"
-r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
+r"""Python has other classes and cases beyond ASCII, and another `\Z` and `^` at a last line feed.
+
+The empty string stays, because the page tokens of 0.11.0 cover this text.
+"""
 
 _OPTIONS = {"i": re.IGNORECASE, "l": re.LOCALE, "m": re.MULTILINE, "s": re.DOTALL, "u": re.UNICODE, "x": re.VERBOSE}
 _UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
@@ -62,9 +65,7 @@ def pattern_with_dialect(compiled: Any) -> dict[str, str]:
     is_python = isinstance(compiled, re.Pattern) and isinstance(compiled.pattern, str)
     if is_python and difference_from_pcre(written["pattern"], written["options"]) is not DialectDifference.NONE:
         dialect = Dialect.PYTHON_ASCII if compiled.flags & re.ASCII else Dialect.PYTHON
-        # Before Python 3.14, `\B` does not hold in an empty string.
-        skips_empty = r"\B" in compiled.pattern and not compiled.search("")
-        written["pattern"] = dialect.value + (NOT_EMPTY if skips_empty else "") + written["pattern"]
+        written["pattern"] = dialect.value + written["pattern"]
     return written
 
 
