@@ -71,7 +71,7 @@ def _is_excluded(host: str) -> bool:
 
 
 def _is_in_domain(host: str, domain: str) -> bool:
-    """Compares whole labels, as gRPC 1.86 does: `db` is no domain of `ringhold-db`."""
+    """Compares whole labels, as gRPC 1.86 does. Version 1.75 also takes `db` for a domain of `ringhold-db`."""
     return f".{host}".lower().endswith(f".{domain.removeprefix('.')}".lower())
 
 
