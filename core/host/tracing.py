@@ -48,7 +48,7 @@ def provider_from_environment(service: str, instance: str = "") -> TracerProvide
     provider = trace.TracerProvider(resource=resource, shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(exporter))
 
-    # Started now, because Python 3.12 starts no thread at its end.
+    # Started now, because Python starts no thread while it shuts down.
     is_ending, pid = threading.Event(), os.getpid()
 
     def shut_down() -> None:

@@ -397,7 +397,7 @@ class _DetachAtExit:
 
     def __del__(self) -> None:
         for directory in list(_DIRECTORIES.values()):
-            # Since Python 3.13, a forked pool worker drops the exit functions before it uses its clients.
+            # A forked pool worker drops the exit functions before it uses its clients.
             if directory.is_attached:
                 with directory.mutex:
                     directory.detach()

@@ -23,7 +23,7 @@ subjectAltName = IP:127.0.0.1
 authorityKeyIdentifier = none
 subjectKeyIdentifier = none
 """
-"""Without key identifiers, like the authorities of older clusters. Python 3.13 rejects these by default."""
+"""Without key identifiers, like the authorities of older clusters. Python rejects these by default."""
 
 
 def has_openssl() -> bool:

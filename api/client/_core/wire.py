@@ -1,6 +1,6 @@
 """Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
-from collections.abc import Iterable, Mapping, MutableSequence, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Self, TypeAlias
 
@@ -579,11 +579,10 @@ def _value_of(message: Message, field: Any) -> object:
         known = field.enum_type.values_by_number  # a newer node may send others
         # Value 0 is named PREFIX_UNSPECIFIED, which gives the prefix to remove.
         return known.get(value, known[0]).name.removeprefix(known[0].name.removesuffix("UNSPECIFIED"))
-    is_repeated = isinstance(value, MutableSequence)  # no attribute of `field` tells that in protobuf 4 and in 7
     if field.message_type:
         kind = NESTED[field.message_type.name]
-        return tuple(result_of(kind, each) for each in value) if is_repeated else result_of(kind, value)
-    return tuple(value) if is_repeated else value
+        return tuple(result_of(kind, each) for each in value) if field.is_repeated else result_of(kind, value)
+    return tuple(value) if field.is_repeated else value
 
 
 NESTED: Mapping[str, type[Any]] = {

@@ -66,7 +66,7 @@ class Supervisor:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-            for task in tasks:  # since Python 3.12, gather does not run the callbacks of tasks that have ended
+            for task in tasks:  # gather does not run the callbacks of tasks that have ended
                 self._tasks.pop(task, None)
 
     def _ended(self, task: asyncio.Task[None]) -> None:

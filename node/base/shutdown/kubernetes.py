@@ -77,8 +77,8 @@ class ServiceAccount:
     def certificates(self) -> ssl.SSLContext:
         """A context that trusts only the API server's certificate authority. Raises AccountUnreadable.
 
-        VERIFY_X509_STRICT, the default since Python 3.13, is off: the certificate authorities of some clusters lack the
-        key identifiers that RFC 5280 requires.
+        VERIFY_X509_STRICT, Python's default, is off: the certificate authorities of some clusters lack the key
+        identifiers that RFC 5280 requires.
         """
         try:
             context = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))

@@ -39,7 +39,7 @@ def rocksdb_install_advice() -> str:
     if has_rocksdb_wheel():
         return advice
     newest, running = (f"{major}.{minor}" for major, minor in (ROCKSDB_PYTHON_MAX, sys.version_info[:2]))
-    return f"{advice}, with Python {newest} or older, because rocksdict has no wheel for Python {running}"
+    return f"{advice}, with Python {newest}, because rocksdict has no wheel for Python {running}"
 
 
 def rocksdb_missing() -> EngineUnavailable:

@@ -77,7 +77,7 @@ async def test_no_call_of_a_new_async_client_goes_there_either(hidden):
 @pytest.mark.parametrize("ending", ["close", "exit", "fork", "async"])
 def test_a_process_ends_quietly_while_a_probe_is_waiting(hidden, ending):
     """The probe would wait for ten minutes."""
-    options = ["-X", "dev", "-W", "ignore:This process:DeprecationWarning"]  # Python 3.12 warns of any fork with gRPC
+    options = ["-X", "dev", "-W", "ignore:This process:DeprecationWarning"]  # Python warns of any fork with gRPC
     command = [sys.executable, *options, "-c", SCRIPT, hidden.grpc, ending]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "b'v'\n", "")

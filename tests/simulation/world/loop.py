@@ -226,7 +226,7 @@ def is_obsolete(handle: asyncio.Handle) -> bool:
 def make_task(
     loop: asyncio.AbstractEventLoop, work: Work[Result], context: Context | None = None, **options: Any
 ) -> "asyncio.Task[Result]":
-    """Create a task and register it with its process. Python 3.14 also passes options such as `name`."""
+    """Create a task and register it with its process. asyncio also passes options such as `name`."""
     task = asyncio.Task(work, loop=loop, context=context, **options)
     process = (context or copy_context()).get(CURRENT_PROCESS)
     if process is not None:

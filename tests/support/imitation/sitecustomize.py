@@ -49,8 +49,7 @@ def imitate_macos():
 
     hide(time, "CLOCK_BOOTTIME")
     hide(os, "fdatasync posix_fallocate posix_fadvise sched_getaffinity pipe2")
-    if hasattr(os, "process_cpu_count"):  # on Linux, it calls sched_getaffinity
-        os.process_cpu_count = os.cpu_count
+    os.process_cpu_count = os.cpu_count  # on Linux, it calls sched_getaffinity
     hide(select, "epoll")
     selectors.DefaultSelector = selectors.PollSelector
     fcntl.F_FULLFSYNC = F_FULLFSYNC

@@ -10,11 +10,12 @@ import inspect
 import json
 import re
 import sys
+from annotationlib import Format, get_annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
-from types import NoneType, UnionType
+from types import NoneType
 from typing import (
     Annotated,
     Any,
@@ -31,7 +32,7 @@ from typing import (
 
 import msgspec
 from msgspec import Raw
-from typing_extensions import Format, get_annotations, is_typeddict
+from typing_extensions import is_typeddict
 
 from ringhold.api.errors import format_key
 from ringhold.core.language.arguments import encodable_scalar, wrong_type
@@ -285,7 +286,7 @@ def alternatives(annotation: Any) -> list[Any]:
     origin = get_origin(annotation)
     if origin is Annotated:
         return alternatives(get_args(annotation)[0])
-    if origin in (Union, UnionType):
+    if origin is Union:
         return [kind for each in get_args(annotation) for kind in alternatives(each)]
     if (inner := unwrapped(annotation)) is not None:
         return alternatives(inner)
@@ -315,7 +316,7 @@ def annotation_parts(annotation: Any) -> list[Any]:
     parts: list[Any] = []
     waiting, aliases = [annotation], []
     for each in waiting:
-        if get_origin(each) in (Annotated, Union, UnionType):
+        if get_origin(each) in (Annotated, Union):
             waiting += get_args(each)
         elif hasattr(each, "__supertype__"):
             waiting.append(each.__supertype__)

@@ -4,7 +4,7 @@ import dataclasses
 from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
-from types import GenericAlias, NoneType, UnionType
+from types import GenericAlias, NoneType
 from typing import Any, Union, get_args, get_origin
 
 import msgspec
@@ -175,7 +175,7 @@ def default_of(field: ModelField) -> Any:
 def without_none(annotation: Any) -> Any:
     """Removes None from an optional type. That is safe: a strict edit refuses null, and the client then patches."""
     kinds = [each for each in get_args(annotation) if each is not NoneType]
-    return kinds[0] if get_origin(annotation) in (Union, UnionType) and len(kinds) == 1 else annotation
+    return kinds[0] if get_origin(annotation) is Union and len(kinds) == 1 else annotation
 
 
 def contains(elements: list[Any], value: Any) -> bool:

@@ -41,19 +41,18 @@ DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a:caseless"])])
     ids=["alone", "among marks"],
 )
 def test_no_code_point_is_ever_folded_otherwise(form, end, digest):
-    """A failure on a new version of Python is a reason to refuse that version, never to change a digest."""
+    """The digests are those of Unicode 14. If a new version of Python fails, refuse it, and never change a digest."""
     text = "".join(map(form.format, map(chr, range(end))))
     result = folded(text)
     assert sha256(result.encode(errors="surrogatepass")).hexdigest()[:32] == digest
 
 
 @pytest.mark.long
-def test_each_code_point_is_folded_as_in_unicode_14_and_only_once():
+def test_each_code_point_is_folded_only_once():
     text = "\N{ZERO WIDTH JOINER}".join(map(chr, range(0x30000)))
     result = folded(text)
-    is_as_unicode_14 = unicodedata.unidata_version != "14.0.0" or result == filters.folded(text)
     is_final = folded(result) == result
-    assert (is_as_unicode_14, is_final) == (True, True)
+    assert is_final
 
 
 def test_later_characters_stay_as_they_are():

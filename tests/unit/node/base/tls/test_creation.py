@@ -169,7 +169,7 @@ def test_a_ca_of_another_tool_signs_for_a_given_cluster(tmp_path: Path) -> None:
     builder = x509.CertificateBuilder(name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1))
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
     builder = builder.add_extension(x509.SubjectKeyIdentifier(b"its own"), critical=False)
-    builder = builder.add_extension(key_usage(signs_certificates=True), critical=True)  # Python 3.13 requires it
+    builder = builder.add_extension(key_usage(signs_certificates=True), critical=True)  # Python requires it
     authority = write_certificate(CertificateFiles.of(tmp_path, "ca"), builder.sign(key, hashes.SHA256()), key)
     node = CertificateAuthority.load(tmp_path, "shop").create_node("a", [])
     assert not handshake_error(authority, node, "a.shop.ringhold.internal")

@@ -37,7 +37,7 @@ def test_a_node_with_sqlite_does_not_import_rocksdb(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("python", "advice"),
-    [((3, 14, 8), ""), ((3, 15, 0), ", with Python 3.14 or older, because rocksdict has no wheel for Python 3.15")],
+    [((3, 14, 8), ""), ((3, 15, 0), ", with Python 3.14, because rocksdict has no wheel for Python 3.15")],
     ids=["3.14", "3.15"],
 )
 def test_missing_library(python: tuple[int, ...], advice: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
