@@ -392,6 +392,7 @@ def test_a_budget_that_does_not_come_from_the_limit() -> None:
     ("value", "message"),
     [
         ("partitons=64", "settings.partitons is not a setting"),
+        ("expect=3", "settings.expect is not a setting"),
         ("partitions=100", "settings.partitions must be a power of two, not 100"),
         ("replication_factor=0", "settings.replication_factor must be a whole number from 1 to 9, not 0"),
         ("replication_factor=10", "settings.replication_factor must be a whole number from 1 to 9, not 10"),
@@ -426,10 +427,10 @@ def test_the_settings_of_a_newer_image_are_not_checked(tag: str, is_accepted: bo
 
 
 def test_settings_that_a_node_accepts_are_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also at the ends of their ranges, in unusual spellings, empty, and under a deprecated name."""
+    """Also at the ends of their ranges, in unusual spellings, and empty."""
     values = (
         *("partitions=1", "replication_factor=9", "sync_wait_ms_max=0.5", "scrub_bytes_per_s=1_000", "log_level="),
-        *("limits__key_bytes_max=99", "expect=3", "zone=$(NODE_NAME)", "console=true", "slow_request_ms=1e3"),
+        *("limits__key_bytes_max=99", "zone=$(NODE_NAME)", "console=true", "slow_request_ms=1e3"),
         *("drain_timeout_s=59m60s", "round_trip_ms_max=0.15s", "limits__deadline_default_s=1ms"),
     )
     pod = pod_of(of_kind(chart(*(f"settings.{each}" for each in values)), "StatefulSet")[0], 0)
