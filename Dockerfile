@@ -7,7 +7,7 @@
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
 # Until there is a user, only `docker exec` gets in, and with RINGHOLD_TRUST=host also the clients on a Linux host.
 # For other machines, follow docs/operate/docker.md, "Serve other machines".
-# The base image can be any Debian or Ubuntu image with Python 3.14, pip and venv.
+# The base image can be any Debian or Ubuntu image in which `python` is Python 3.14, with pip and venv.
 # Ringhold also runs on Python 3.15, but the image includes RocksDB, whose binding rocksdict has no wheel for it.
 
 ARG BASE_IMAGE=python:3.14-slim
@@ -25,6 +25,7 @@ COPY integrations integrations
 COPY testing testing
 # If pip needs your own configuration or certificates, pass them as secrets. Secrets are not stored in the image:
 # docker build --secret id=pip.conf,src=/etc/pip.conf --secret id=ca.crt,src=/etc/ssl/certs/ca-certificates.crt .
+# For the certificates, that pip.conf must have `cert = /run/secrets/ca.crt`.
 # Pygments (5 MB) is needed only for coloured help texts. TYPER_USE_RICH=0 below selects plain ones.
 RUN --mount=type=secret,id=pip.conf,target=/etc/pip.conf --mount=type=secret,id=ca.crt,target=/run/secrets/ca.crt \
     python -m venv --without-pip /opt/ringhold \

@@ -41,7 +41,7 @@ grpc-tools: ## Install what make grpc-test needs (Debian): Go, HAProxy, nginx.
 	$(call install_missing,go:golang-go haproxy:haproxy nginx:nginx-light)
 
 .PHONY: image-test
-image-test: installed image-tools ## Build the image without Docker, run it and check it (Debian, as root).
+image-test: installed image-tools ## Build the image without Docker, run it and check it (Debian, as root, with micromamba).
 	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/external/image/test_image.py
 
 .PHONY: image-tools

@@ -10,6 +10,7 @@ import os
 import shlex
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ from support.nodes import wait_until
 
 REPOSITORY = Path(__file__).resolve().parents[3]
 CACHE = REPOSITORY / "build" / "image"
-PACKAGES = "python3-pip,python3-venv,python-is-python3"
+PYTHON = (REPOSITORY / ".python-version").read_text().strip()
 ENTER = """
 user="$1" setup="$2"; shift 2
 ip link set lo up && mount -t proc proc "$0/proc" && mount --rbind /dev "$0/dev" && eval "$setup" &&
@@ -35,7 +36,6 @@ class Buildah:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._recipe = folder / "base.dockerfile"
 
     def run(self, *arguments: str) -> str:
         """The standard output of a command. Raises CalledProcessError."""
@@ -45,10 +45,11 @@ class Buildah:
         return subprocess.run(command, env=variables, stdout=subprocess.PIPE, text=True, check=True).stdout
 
     def base(self) -> str:
-        """Build a base image with Debian's Python."""
-        self._recipe.write_text(f"FROM scratch\nADD {base_files().name} /\n")
-        self.run("build", "--quiet", "--file", str(self._recipe), "--tag", "python-of-debian", str(CACHE))
-        return "localhost/python-of-debian"
+        """Build a base image like `python:VERSION-slim`: Debian, with Python in /usr/local."""
+        archive = base_files()
+        archive.with_name("Dockerfile").write_text(f"FROM scratch\nADD {archive.name} /\n")
+        self.run("build", "--quiet", "--tag", "ringhold-base", str(CACHE))
+        return "localhost/ringhold-base"
 
     def build(self, base: str) -> str:
         """Build the image of the repository on a base image."""
@@ -59,18 +60,28 @@ class Buildah:
 
 
 def base_files() -> Path:
-    """An archive with the files of the base image. It is reused until `make clean`."""
-    archive = CACHE / f"{debian()}.tar"
-    if not archive.exists():
-        CACHE.mkdir(parents=True, exist_ok=True)
-        partial = archive.with_suffix(".partial.tar")
-        subprocess.run(["mmdebstrap", "--variant=minbase", f"--include={PACKAGES}", debian(), str(partial)], check=True)
+    """An archive with the files of the base image. It is reused until `make clean`.
+
+    Debian's own Python is too old, so Python comes from conda-forge.
+    """
+    archive = CACHE / f"{debian()}-python{PYTHON}.tar"
+    if archive.exists():
+        return archive
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=CACHE) as folder:
+        python, partial = Path(folder, "python"), Path(folder, "partial.tar")
+        create = ["micromamba", "create", "--yes", "--quiet", "--override-channels", "--channel=conda-forge"]
+        prefixes = [f"--prefix={python}", "--relocate-prefix=/usr/local"]
+        subprocess.run([*create, *prefixes, f"python={PYTHON}", "pip"], check=True)
+        add_python = f'--customize-hook=cp -a {shlex.quote(str(python))}/. "$1/usr/local"'
+        bootstrap = ["mmdebstrap", "--variant=minbase", "--include=ca-certificates", add_python]
+        subprocess.run([*bootstrap, debian(), partial], check=True)
         partial.rename(archive)
     return archive
 
 
 def debian() -> str:
-    """The Debian release of this machine. Its Python is supported from bookworm on."""
+    """The Debian release of this machine."""
     lines = Path("/etc/os-release").read_text().splitlines()
     return dict(line.split("=", 1) for line in lines if "=" in line)["VERSION_CODENAME"]
 

@@ -1,6 +1,6 @@
 """Tests of the container image: `make image-test`. They are not part of `make test`.
 
-BASE_IMAGE is the image to build on. By default one with Debian's Python is built, so no registry is needed.
+BASE_IMAGE is the image to build on. The default needs no registry: it is built from Debian and conda-forge's Python.
 """
 
 import os
@@ -31,6 +31,8 @@ def image(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Image]:
     missing = [tool for tool in TOOLS if shutil.which(tool) is None]
     if missing or os.geteuid() != 0:
         pytest.fail(f"this needs root and {', '.join(TOOLS)}: run make image-tools")
+    if not os.environ.get("BASE_IMAGE") and shutil.which("micromamba") is None:
+        pytest.fail("put micromamba on the PATH, or name an image with Python: make image-test BASE_IMAGE=...")
     buildah = Buildah(tmp_path_factory.mktemp("buildah"))
     base = os.environ.get("BASE_IMAGE") or buildah.base()
     yield unpacked(buildah, buildah.build(base))
