@@ -89,8 +89,8 @@ TIERS_OF_CI := -m "not exhaustive"
 ALL_TIERS := -m ""
 
 $(PYTHON_STAMP):
-	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.14 or newer with its venv module (Debian: apt install" \
-		"python3-venv); there is none on the PATH or known to pyenv. Name one: make PYTHON=..." >&2; exit 1; }
+	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.14 or newer with its venv module (see" \
+		"docs/operate/deploy.md); there is none on the PATH or known to pyenv. Name one: make PYTHON=..." >&2; exit 1; }
 	mkdir -p .venv
 	rm -f .venv/made-with-*
 	touch $@
