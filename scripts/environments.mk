@@ -78,6 +78,9 @@ install_missing = @missing=$$(for pair in $(1); do \
 		if [ "$$(id -u)" = 0 ]; then run=; else run="sudo -n"; fi; \
 		$$run apt-get update -qq && $$run env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq $$missing; fi
 
+# Takes any of cc, go, javac, mvn and node, and fails if one is missing or too old. Debian's are too old to install.
+require = @$(INTERPRETER) -I tests/support/toolchains.py $(1)
+
 CHECKS := .venv/checks/bin
 # pytest in an environment, against its wheel.
 pytest_in = RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests --every=$(EVERY)

@@ -50,13 +50,10 @@ $(error DOSE is small or full, not $(DOSE))
 endif
 
 .PHONY: test-tools
-test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).
-	$(call install_missing,curl:curl etcd:etcd-server go:golang-go ip:iproute2 mount:mount nginx:nginx-light npm:npm \
-		openssl:openssl unshare:util-linux)
-
-.PHONY: power-tools
-power-tools: ## Install what the tests of power cuts need (Debian, Ubuntu): a C compiler. Without, they are skipped.
-	$(call install_missing,cc:gcc cc:libc6-dev)
+test-tools: ## Install the programs without which tests are skipped (Debian, Ubuntu); check the C compiler, Go and Node.js.
+	$(call install_missing,curl:curl etcd:etcd-server ip:iproute2 mount:mount nginx:nginx-light openssl:openssl \
+		unshare:util-linux)
+	$(call require,cc go node)
 
 .PHONY: test-busy
 test-busy: ## make test, RUNS times in a row, next to one busy loop for each core.
@@ -206,6 +203,7 @@ durability: installed ## Kill nodes under load and check every acknowledged writ
 
 .PHONY: chaos
 chaos: installed ## Network faults and hostile connections, on a real cluster; needs root (make chaos CHAOS="--help").
+	$(call require,cc)
 	cd tests && "$(CURDIR)"/$(CHECKS)/python -m chaos $(CHAOS)
 
 .PHONY: runbooks-test

@@ -30,6 +30,18 @@ jobs:
           python-version: |
             3.14
             3.15
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          cache: false # the tests run as root, which has another cache
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "26"
+          package-manager-cache: false
+      - name: Install GCC 16, because the runner's own does not compile C23
+        run: |
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/gcc" --override-channels -c conda-forge gcc=16
+          echo "$RUNNER_TEMP/gcc/bin" >>"$GITHUB_PATH"
       - name: Run .ci/run as root, because tests mount disks and create namespaces
         run: |
           sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"

@@ -208,13 +208,13 @@ def run(folder: Path, arguments: argparse.Namespace) -> None:
         except AssertionError as error:
             error.add_note(log_tails(nodes))
             raise
-    if porcupine.is_available():
+    if reason := porcupine.why_unavailable():
+        print(f"PORCUPINE HAS NOT CHECKED THE HISTORY: it {reason}")
+    else:
         wrong = porcupine.violations(history)
         assert not wrong, f"Porcupine: {wrong}"
         print(f"Porcupine has checked {len(history.mutations) + len(history.reads):,} operations on single keys")
         print(porcupine.check_transactions(transactions.histories))
-    else:
-        print("PORCUPINE HAS NOT CHECKED THE HISTORY: the command go is missing")
 
 
 def main() -> int:
@@ -233,7 +233,7 @@ def main() -> int:
     parser.add_argument("--engine", choices=["rocksdb", "sqlite"], default="sqlite", help="(default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="determines the operations (default: %(default)s)")
     arguments = parser.parse_args()
-    if porcupine.is_available():
+    if not porcupine.why_unavailable():
         porcupine.download()
     enter_namespaces("chaos", sys.argv[1:])
     with tempfile.TemporaryDirectory() as folder:

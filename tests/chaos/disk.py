@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from support.nodes import NodeProcess
+from support.toolchains import build_preloaded_library
 
 from ringhold.api.limits import MIB
 
@@ -22,7 +23,7 @@ def preload_sync_faults(node: NodeProcess) -> None:
     folder = node.data_dir.parent
     library = folder / "sync_faults.so"
     if not library.exists():
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("sync_faults.c")], check=True)
+        build_preloaded_library(Path(__file__).with_name("sync_faults.c"), library)
     node.environment = {"LD_PRELOAD": str(library), **{name: str(folder / f"{node.name}.{name}") for name in SWITCHES}}
     node.command_prefix = node.command_prefix or ["env"]  # a forked node would preload nothing
 

@@ -2,7 +2,7 @@
 
 In each round some or all of the three nodes are killed and restarted, and then everything is read through every
 gateway. No acknowledged write may be lost, no old value may return, and every index entry must have its record. Some
-records are written only once, right before the nodes are killed, and are read again at the end. If Go is installed,
+records are written only once, right before the nodes are killed, and are read again at the end. With a current Go,
 other clients run transactions throughout, which Porcupine judges. Prints a report and returns 1 if there is a
 violation.
 """
@@ -229,7 +229,7 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=200, help="how many (default: %(default)s)")
     parser.add_argument("--seed", type=int, default=0, help="determines which nodes are killed (default: %(default)s)")
     arguments = parser.parse_args()
-    transactors = CLIENTS if porcupine.is_available() else 0
+    transactors = 0 if porcupine.why_unavailable() else CLIENTS
     with tempfile.TemporaryDirectory() as folder:
         tally = durability(Path(folder), arguments.engine, arguments.rounds, arguments.seed, transactors)
     print(f"engine {arguments.engine}, seed {arguments.seed}:", *tally.lines(), sep="\n")

@@ -4,7 +4,6 @@ For single keys it is a second opinion. The transactions of real processes have 
 """
 
 import json
-import shutil
 import subprocess
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from simulation.checkers.history import Completion, History, Mutation, Read
+from support.toolchains import why_unusable
 
 from ringhold import Compare, CompareNumber, Delete, Get, Increment, Set
 
@@ -23,8 +23,8 @@ NEVER_NS = 2**62
 """The end of a mutation with an unknown outcome. To take effect after all reads is the same as to have no effect."""
 
 
-def is_available() -> bool:
-    return shutil.which("go") is not None
+def why_unavailable() -> str | None:
+    return why_unusable("go")
 
 
 def download() -> None:

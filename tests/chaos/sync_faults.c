@@ -6,12 +6,12 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-#define SLOW_SYNC_S 2
-#define HANG_CHECK_US 20000
+constexpr unsigned SLOW_SYNC_S = 2;
+constexpr useconds_t HANG_CHECK_US = 20'000;
 
-static int is_on(const char *variable) {
+static bool is_on(const char *variable) {
     const char *path = getenv(variable);
-    return path != NULL && access(path, F_OK) == 0;
+    return path != nullptr && access(path, F_OK) == 0;
 }
 
 static int sync_with_faults(long call, int file) {
@@ -28,6 +28,6 @@ static int sync_with_faults(long call, int file) {
     return (int)syscall(call, file);
 }
 
-int fsync(int file) { return sync_with_faults(SYS_fsync, file); }
+[[gnu::visibility("default")]] int fsync(int file) { return sync_with_faults(SYS_fsync, file); }
 
-int fdatasync(int file) { return sync_with_faults(SYS_fdatasync, file); }
+[[gnu::visibility("default")]] int fdatasync(int file) { return sync_with_faults(SYS_fdatasync, file); }

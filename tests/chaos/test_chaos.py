@@ -31,7 +31,7 @@ def test_clients_are_served_through_faults_and_attacks() -> None:
 
 
 @pytest.mark.exhaustive
-@pytest.mark.skipif(not porcupine.is_available(), reason="PORCUPINE WAS NOT RUN: the command go is missing")
+@pytest.mark.skipif(porcupine.why_unavailable() is not None, reason="PORCUPINE WAS NOT RUN: it needs a current Go")
 def test_porcupine_finds_a_lost_write() -> None:
     """Only an acknowledged write must be read. One with an unknown outcome may be, a failed one must not."""
     history = History()

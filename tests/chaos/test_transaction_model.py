@@ -12,7 +12,7 @@ from ringhold import Compare, CompareNumber, Delete, Get, Increment, Set
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.skipif(not porcupine.is_available(), reason="PORCUPINE WAS NOT RUN: the command go is missing"),
+    pytest.mark.skipif(porcupine.why_unavailable() is not None, reason="PORCUPINE WAS NOT RUN: it needs a current Go"),
 ]
 
 

@@ -4,7 +4,7 @@
 OPENAPI_PYTHON_CLIENT_VERSION ?= 0.29.1
 OPENAPI_GENERATOR_VERSION ?= 7.27.0
 TYPESCRIPT_VERSION ?= 7.1.2
-AXE_VERSION ?= 4.14.1
+AXE_VERSION ?= 4.14.2
 OPENAPI_SECONDS ?= 600
 INTEGRATIONS ?= $(sort $(wildcard tests/external/integrations/test_*.py))
 KUBERNETES ?= $(sort $(wildcard tests/external/kubernetes/test_*.py))
@@ -28,8 +28,9 @@ console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of 
 	cp build/console/readme.png docs/operate/console.png
 
 .PHONY: console-tools
-console-tools: ## Install what make console-test needs (Debian): chromium, npm.
-	$(call install_missing,chromium:chromium npm:npm)
+console-tools: ## Install what make console-test needs (Debian): chromium. Check Node.js.
+	$(call require,node)
+	$(call install_missing,chromium:chromium)
 
 .PHONY: grpc-test
 grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop cases, grpclib, nginx, HAProxy and floods.
@@ -37,8 +38,9 @@ grpc-test: installed grpc-tools ## The gRPC server under h2spec, gRPC's interop 
 		tests/external/grpc/test_grpclib.py tests/external/grpc/test_proxies.py
 
 .PHONY: grpc-tools
-grpc-tools: ## Install what make grpc-test needs (Debian): Go, HAProxy, nginx.
-	$(call install_missing,go:golang-go haproxy:haproxy nginx:nginx-light)
+grpc-tools: ## Install what make grpc-test needs (Debian): HAProxy, nginx. Check Go.
+	$(call require,go)
+	$(call install_missing,haproxy:haproxy nginx:nginx-light)
 
 .PHONY: image-test
 image-test: installed image-tools ## Build the image without Docker, run it and check it (Debian, as root, with micromamba).
@@ -85,8 +87,9 @@ languages-test: installed languages-tools ## Run the Go, Node.js and Java exampl
 	$(PYTEST) --timeout=900 tests/external/languages/test_*.py
 
 .PHONY: languages-tools
-languages-tools: ## Install what make languages-test needs (Debian): Go, npm, a JDK, Maven, nginx, protoc.
-	$(call install_missing,go:golang-go npm:npm javac:default-jdk-headless mvn:maven nginx:nginx-light protoc:protobuf-compiler)
+languages-tools: ## Install what make languages-test needs (Debian): nginx, protoc. Check Go, Node.js, Java and Maven.
+	$(call require,go node javac mvn)
+	$(call install_missing,nginx:nginx-light protoc:protobuf-compiler)
 
 .PHONY: mongodb-test
 mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filters, orders, sums and list changes, compared with MongoDB.
@@ -105,8 +108,8 @@ monitoring-tools: ## Install what make monitoring-test needs (Debian): prometheu
 
 # openapi-python-client needs older versions of httpx and typer than constraints.txt has, so it gets its own environment.
 .PHONY: openapi-check
-openapi-check: installed ## Use clients generated from api/openapi.json, and run schemathesis for ten minutes (Debian).
-	$(call install_missing,npm:npm javac:default-jdk-headless mvn:maven)
+openapi-check: installed ## Use clients generated from api/openapi.json, and run schemathesis for ten minutes (needs Node.js, Java, Maven).
+	$(call require,node javac mvn)
 	test -x .venv/generators/bin/pip || $(INTERPRETER) -m venv .venv/generators
 	.venv/generators/bin/pip install -q openapi-python-client==$(OPENAPI_PYTHON_CLIENT_VERSION)
 	mvn -q -B dependency:copy -Dartifact=org.openapitools:openapi-generator-cli:$(OPENAPI_GENERATOR_VERSION) \

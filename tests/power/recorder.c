@@ -22,27 +22,32 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-#define FILES_MAX 65536
-#define LOG_FILE_LEAST 1000 /* out of the way of the numbers that the program counts on */
+constexpr int FILES_MAX = 65'536;
+constexpr int LOG_FILE_LEAST = 1000; /* out of the way of the numbers that the program counts on */
+
 #define EXPORTED __attribute__((visibility("default")))
 #define ALIAS(name) __attribute__((visibility("default"), alias(#name)))
 
-enum kind { OPEN = 1, WRITE, TRUNCATE, CLOSE, SYNC, SYNCED, RENAME, UNLINK, MKDIR, RMDIR, LINK, MAPPED, MARK, ALARM };
+enum kind : int32_t {
+    OPEN = 1, WRITE, TRUNCATE, CLOSE, SYNC, SYNCED, RENAME, UNLINK, MKDIR, RMDIR, LINK, MAPPED, MARK, ALARM
+};
 
 struct entry {
-    int32_t kind, file;
+    enum kind kind;
+    int32_t file;
     uint64_t number; /* OPEN: its flags, WRITE: the offset, TRUNCATE: the length, SYNCED: as SYNC, which counts them */
     uint64_t length;
 };
+static_assert(sizeof(struct entry) == 24, "HEADER in recording.py has no padding");
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
-static unsigned char below[FILES_MAX]; /* by descriptor: whether the file is below the folder */
+static bool below[FILES_MAX]; /* by descriptor: whether the file is below the folder */
 static char folder[PATH_MAX];
 static size_t folder_length;
 static int log_file = -1;
 static uint64_t syncs;
 
-__attribute__((constructor)) static void begin(void) {
+[[gnu::constructor]] static void begin() {
     const char *path = getenv("POWER_FOLDER"), *log = getenv("POWER_LOG");
     unsetenv("LD_PRELOAD"); /* programs that this one starts are not recorded */
     if (!path || !log || !realpath(path, folder)) return;
@@ -82,7 +87,7 @@ static void record_alone(enum kind kind, int file, uint64_t number, const char *
     errno = error;
 }
 
-static int is_below(int file) {
+static bool is_below(int file) {
     return log_file >= 0 && file >= 0 && file < FILES_MAX && below[file];
 }
 
@@ -91,17 +96,17 @@ static void alarm_of(int file, const char *call) {
 }
 
 /* Whether a path lies below the folder; then its absolute form is in `full`. */
-static int resolve(int base, const char *path, char full[PATH_MAX]) {
-    if (log_file < 0 || !path) return 0;
+static bool resolve(int base, const char *path, char full[PATH_MAX]) {
+    if (log_file < 0 || !path) return false;
     if (path[0] == '/') {
-        if (strlen(path) >= PATH_MAX) return 0;
+        if (strlen(path) >= PATH_MAX) return false;
         strcpy(full, path);
     } else if (base == AT_FDCWD) {
         char here[PATH_MAX];
-        if (!getcwd(here, sizeof here) || snprintf(full, PATH_MAX, "%s/%s", here, path) >= PATH_MAX) return 0;
+        if (!getcwd(here, sizeof here) || snprintf(full, PATH_MAX, "%s/%s", here, path) >= PATH_MAX) return false;
     } else {
         alarm_of(base, "a path relative to a folder");
-        return 0;
+        return false;
     }
     return strncmp(full, folder, folder_length) == 0 && (full[folder_length] == '/' || full[folder_length] == 0);
 }
@@ -110,14 +115,14 @@ static int open_at(int base, const char *path, int flags, mode_t mode) {
     char full[PATH_MAX];
     if (!resolve(base, path, full)) {
         int elsewhere = syscall(SYS_openat, base, path, flags, mode);
-        if (is_below(elsewhere)) below[elsewhere] = 0; /* closed from inside libc */
+        if (is_below(elsewhere)) below[elsewhere] = false; /* closed from inside libc */
         return elsewhere;
     }
     pthread_mutex_lock(&lock);
     int file = syscall(SYS_openat, base, path, flags, mode), error = errno;
     if (file >= FILES_MAX) abort();
     if (file >= 0) {
-        below[file] = 1;
+        below[file] = true;
         record_text((flags & O_TMPFILE) == O_TMPFILE ? ALARM : OPEN, file, flags, full);
     }
     pthread_mutex_unlock(&lock);
@@ -131,7 +136,7 @@ static mode_t mode_of(int flags, va_list rest) {
 
 #define OPEN_AT(base)                                  \
     va_list rest;                                      \
-    va_start(rest, flags);                             \
+    va_start(rest);                                    \
     int file = open_at(base, path, flags, mode_of(flags, rest)); \
     va_end(rest);                                      \
     return file
@@ -148,7 +153,7 @@ EXPORTED int creat64(const char *path, mode_t mode) ALIAS(creat);
 /* Streams write from inside libc, unseen. */
 static FILE *open_stream(const char *name, const char *path, const char *mode) {
     char full[PATH_MAX];
-    FILE *(*next)(const char *, const char *) = (FILE * (*)(const char *, const char *))dlsym(RTLD_NEXT, name);
+    typeof(fopen) *next = dlsym(RTLD_NEXT, name);
     FILE *stream = next(path, mode);
     if (stream && strpbrk(mode, "wa+") && resolve(AT_FDCWD, path, full)) record_alone(ALARM, -1, 0, full);
     return stream;
@@ -158,9 +163,9 @@ EXPORTED FILE *fopen(const char *path, const char *mode) { return open_stream("f
 EXPORTED FILE *fopen64(const char *path, const char *mode) { return open_stream("fopen64", path, mode); }
 
 EXPORTED FILE *fdopen(int file, const char *mode) {
-    FILE *(*next)(int, const char *) = (FILE * (*)(int, const char *))dlsym(RTLD_NEXT, "fdopen");
+    typeof(fdopen) *next = dlsym(RTLD_NEXT, "fdopen");
     if (strpbrk(mode, "wa+")) alarm_of(file, "fdopen");
-    if (is_below(file)) below[file] = 0; /* fclose won't tell */
+    if (is_below(file)) below[file] = false; /* fclose won't tell */
     return next(file, mode);
 }
 
@@ -211,7 +216,7 @@ static int resize(int file, off_t length) {
     if (!is_below(file)) return syscall(SYS_ftruncate, file, length);
     pthread_mutex_lock(&lock);
     int failed = syscall(SYS_ftruncate, file, length), error = errno;
-    if (!failed) record(TRUNCATE, file, length, NULL, 0);
+    if (!failed) record(TRUNCATE, file, length, nullptr, 0);
     pthread_mutex_unlock(&lock);
     errno = error;
     return failed;
@@ -242,8 +247,8 @@ EXPORTED int truncate64(const char *path, off_t length) ALIAS(truncate);
 EXPORTED int close(int file) {
     if (!is_below(file)) return file == log_file && file >= 0 ? 0 : syscall(SYS_close, file);
     pthread_mutex_lock(&lock);
-    below[file] = 0;
-    record(CLOSE, file, 0, NULL, 0);
+    below[file] = false;
+    record(CLOSE, file, 0, nullptr, 0);
     int failed = syscall(SYS_close, file), error = errno;
     pthread_mutex_unlock(&lock);
     errno = error;
@@ -255,7 +260,7 @@ static int sync_by(long number, int file) {
     if (!is_below(file)) return syscall(number, file);
     pthread_mutex_lock(&lock);
     uint64_t sync = ++syncs;
-    record(SYNC, file, sync, NULL, 0);
+    record(SYNC, file, sync, nullptr, 0);
     pthread_mutex_unlock(&lock);
     int failed = syscall(number, file), error = errno;
     if (!failed) record_alone(SYNCED, file, sync, "");
@@ -279,7 +284,7 @@ static int named(enum kind kind, const char *path, long made) {
 static int two_names(enum kind kind, int base, const char *old, int other_base, const char *new, int flags) {
     long number = kind == RENAME ? SYS_renameat2 : SYS_linkat;
     char both[2 * PATH_MAX], target[PATH_MAX];
-    int old_below = resolve(base, old, both), new_below = resolve(other_base, new, target);
+    bool old_below = resolve(base, old, both), new_below = resolve(other_base, new, target);
     if (!old_below && !new_below) return syscall(number, base, old, other_base, new, flags);
     strcat(strcat(both, "\n"), target);
     pthread_mutex_lock(&lock);
@@ -352,7 +357,7 @@ EXPORTED void power_mark(const char *text) {
 }
 
 /* The end of the process at once, but with no call half recorded. */
-EXPORTED void power_end(void) {
+EXPORTED void power_end() {
     pthread_mutex_lock(&lock);
     syscall(SYS_exit_group, 0);
 }

@@ -4,7 +4,6 @@ The library (recorder.c) is compiled when needed. tests/README.md says what it r
 """
 
 import os
-import shutil
 import struct
 import subprocess
 import sys
@@ -13,13 +12,15 @@ from dataclasses import dataclass
 from enum import IntEnum
 from pathlib import Path
 
+from support.toolchains import build_preloaded_library, why_unusable
+
 HERE = Path(__file__).resolve().parent
 HEADER = struct.Struct("<iiQQ")
 PROCESS_TIMEOUT_S = 120.0
 
 
 class CompilerMissing(Exception):
-    """No C compiler is installed. `make power-tools` installs one."""
+    """There is no `cc` that compiles C23."""
 
 
 class Kind(IntEnum):
@@ -57,16 +58,10 @@ class Entry:
 
 def build_recorder(folder: Path) -> Path:
     """Compile the library into `folder`. Raises CompilerMissing."""
-    compiler = shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
-    if compiler is None:
-        raise CompilerMissing("no C compiler (cc, gcc, clang) is on the PATH: run make power-tools")
+    if reason := why_unusable("cc"):
+        raise CompilerMissing(f"the recorder {reason}")
     library = folder / "recorder.so"
-    flags = ["-shared", "-fPIC", "-O1", "-Wall", "-Wextra", "-Werror", "-fvisibility=hidden"]
-    subprocess.run(
-        [compiler, *flags, "-o", str(library), str(HERE / "recorder.c"), "-ldl", "-lpthread"],
-        check=True,
-        timeout=PROCESS_TIMEOUT_S,
-    )
+    build_preloaded_library(HERE / "recorder.c", library)
     return library
 
 

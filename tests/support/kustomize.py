@@ -13,7 +13,7 @@ import yaml
 ROOT = Path(__file__).resolve().parents[2]
 MANIFESTS = ROOT / "manifests"
 BUILT = ROOT / "build" / "tools"
-MODULE = "sigs.k8s.io/kustomize/kustomize/v5@v5.8.1"
+MODULE = "sigs.k8s.io/kustomize/kustomize/v5@v5.8.3"
 BUILD_TIMEOUT_S = 600.0
 
 Resource: TypeAlias = dict[str, Any]

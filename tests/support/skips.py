@@ -1,7 +1,6 @@
 """The skipped tests that CI accepts, from `allowed_skips.txt`."""
 
 import os
-import shutil
 import subprocess
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
@@ -12,6 +11,7 @@ import pytest
 from ringhold.node.state.storage.opening import has_rocksdb_wheel
 
 from .missing_rocksdb import NO_ROCKSDB
+from .toolchains import why_unusable
 
 NO_HISTORY = "the git history with the release"
 """In the reason for which `Release.unpack` skips a test."""
@@ -45,9 +45,10 @@ class SkipGuard:
 
 
 def skip_without(*commands: str) -> None:
-    """Skip the test if one of the commands is not on the PATH."""
-    if missing := [command for command in commands if shutil.which(command) is None]:
-        pytest.skip(f"needs the command {missing[0]}: make test-tools")
+    """Skip the test if one of the commands is not on the PATH, or is too old."""
+    for command in commands:
+        if reason := why_unusable(command):
+            pytest.skip(reason)
 
 
 def has_whole_history(folder: Path) -> bool:

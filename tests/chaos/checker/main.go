@@ -3,7 +3,7 @@
 package main
 
 import (
-	"encoding/json"
+	"encoding/json/v2"
 	"fmt"
 	"log"
 	"os"
@@ -31,9 +31,7 @@ func check[Input any](model porcupine.Model) {
 		Input        Input
 		Call, Return int64
 	}
-	decoder := json.NewDecoder(os.Stdin)
-	decoder.DisallowUnknownFields()
-	if err := decoder.Decode(&objects); err != nil {
+	if err := json.UnmarshalRead(os.Stdin, &objects, json.RejectUnknownMembers(true)); err != nil {
 		log.Fatal(err)
 	}
 	for name, operations := range objects {

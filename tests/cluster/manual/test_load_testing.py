@@ -2,13 +2,13 @@
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 from support.nodes import NodeProcess
+from support.skips import skip_without
 
 from ringhold import Client
 
@@ -40,8 +40,7 @@ def calls_of(block: str) -> int:
 @pytest.mark.timeout(2 * BLOCK_TIMEOUT_S)
 def test_the_commands_of_the_load_testing_page(shared_three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """Each command succeeds, and ghz reports only OK responses."""
-    if shutil.which("go") is None:
-        pytest.skip("NO COMMAND OF docs/operate/capacity-planning.md WAS RUN: the command go is missing")
+    skip_without("go")
     environment = {**os.environ, "GOBIN": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
     for block in blocks(shared_three):
         done = subprocess.run(

@@ -11,6 +11,7 @@ from http.client import HTTPConnection
 import pytest
 from support.nodes import node_processes, running_nodes, wait_until
 from support.ports import free_ports
+from support.skips import skip_without
 
 from ringhold import Client
 
@@ -116,9 +117,9 @@ def test_records_with_any_size_of_index_entries_pass(proxy, client):
     assert seen == {1, 32}
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
 def test_fetch_reads_a_record_with_the_largest_index_entries(node, client):
     """As headers, they would be six times its limit."""
+    skip_without("node")
     client.set("widest", "value", {"i": [bytes([128 + number]) * 1024 for number in range(32)]})
     program = f"fetch('http://{node.http}/v1/kv/widest').then(answer => answer.text()).then(console.log)"
     assert subprocess.run(["node", "-e", program], capture_output=True, check=True).stdout == b"value\n"

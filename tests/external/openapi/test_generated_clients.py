@@ -54,5 +54,5 @@ def test_typescript_fetch(node, tmp_path):
     (tmp_path / "openapi-generator-cli.jar").symlink_to(GENERATORS / "openapi-generator-cli.jar")
     generate("java", node, tmp_path)
     shutil.copy(HERE / "program.ts", tmp_path)
-    run("tsc --strict --target es2022 --module commonjs --outDir built program.ts", tmp_path)
+    run("tsc --strict --target es2025 --module commonjs --outDir built program.ts", tmp_path)
     assert run(f"node built/program.js http://{node.http}", tmp_path) == "done\n"

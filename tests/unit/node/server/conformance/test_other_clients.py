@@ -9,6 +9,7 @@ from pathlib import Path
 import grpc
 import pytest
 from support.grpc_servers import Context, MakeServer, echo, echo_all, serving
+from support.skips import skip_without
 
 from ringhold.node.server.grpc.standard_services import add_standard_services
 
@@ -63,9 +64,9 @@ async def outputs(make_server: MakeServer, folder: Path, command: Sequence[str])
         return await run(folder, *command, served.address)
 
 
-@pytest.mark.skipif(shutil.which("go") is None, reason="NO CLIENT IN GO WAS RUN: the command go is missing")
 async def test_grpc_go(make_server: MakeServer, tmp_path: Path) -> None:
     """Messages, compression, metadata, errors, deadlines and streams."""
+    skip_without("go")
     shutil.copy(CLIENTS / "main.go", tmp_path)
     await run(tmp_path, "go", "mod", "init", "client")
     await run(tmp_path, "go", "get", GRPC_GO)
@@ -81,10 +82,10 @@ async def test_grpc_go(make_server: MakeServer, tmp_path: Path) -> None:
     assert lines == EXPECTED.format(**names).splitlines()
 
 
-@pytest.mark.skipif(shutil.which("npm") is None, reason="NO CLIENT ON grpc-js WAS RUN: the command npm is missing")
 async def test_grpc_js(make_server: MakeServer, tmp_path: Path) -> None:
     """Messages, metadata, errors, deadlines and streams."""
-    shutil.copy(CLIENTS / "client.js", tmp_path)
+    skip_without("node")
+    shutil.copy(CLIENTS / "client.mjs", tmp_path)
     await run(tmp_path, "npm", "install", "--no-audit", "--no-fund", GRPC_JS)
     names = {
         "ok": "OK",
@@ -92,12 +93,12 @@ async def test_grpc_js(make_server: MakeServer, tmp_path: Path) -> None:
         "unimplemented": "UNIMPLEMENTED",
         "deadline": "DEADLINE_EXCEEDED",
     }
-    assert await outputs(make_server, tmp_path, ["node", "client.js"]) == EXPECTED.format(**names)
+    assert await outputs(make_server, tmp_path, ["node", "client.mjs"]) == EXPECTED.format(**names)
 
 
-@pytest.mark.skipif(shutil.which("go") is None, reason="grpcurl WAS NOT RUN: the command go is missing")
 async def test_grpcurl(make_server: MakeServer, tmp_path: Path) -> None:
     """It finds the services by reflection, and calls one of them."""
+    skip_without("go")
     await run(tmp_path, "go", "install", GRPCURL)
     server = make_server((("grpc.so_reuseport", 0),))
     health = await add_standard_services(server)
