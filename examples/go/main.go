@@ -92,8 +92,8 @@ func leavesDoubt(err error) bool {
 	return info == nil || info.Reason == "IN_DOUBT" || info.Reason == "UNKNOWN"
 }
 
-// retry makes attempts until one succeeds or is refused, or the time is over. It returns the error of the last.
-func (c *cluster) retry(attempt func(context.Context, pb.KVClient) error) error {
+// retry makes attempts until one succeeds or is refused, or the time is over. It returns the result of the last.
+func (c *cluster) retry[Response any](attempt func(context.Context, pb.KVClient) (Response, error)) (Response, error) {
 	call, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	if c.token != "" {
@@ -101,16 +101,16 @@ func (c *cluster) retry(attempt func(context.Context, pb.KVClient) error) error 
 	}
 	for pause := 20 * time.Millisecond; ; pause = min(2*pause, pauseMax) {
 		ctx, cancel := context.WithTimeout(call, attemptTimeout)
-		err := attempt(ctx, c.nodes[c.current])
+		response, err := attempt(ctx, c.nodes[c.current])
 		cancel()
 		if !isTransient(err) {
-			return err
+			return response, err
 		}
 		c.current = (c.current + 1) % len(c.nodes)
 		askedMs, _ := strconv.Atoi(errorInfo(err).GetMetadata()["retry_after_ms"]) // 0 if there is none
 		select {
 		case <-call.Done():
-			return err
+			return response, err
 		case <-time.After(max(pause/2+mathrand.N(pause/2), time.Duration(askedMs)*time.Millisecond)):
 		}
 	}
@@ -118,15 +118,13 @@ func (c *cluster) retry(attempt func(context.Context, pb.KVClient) error) error 
 
 // anchor returns the log time of the key's partition, which a Get reports whether or not there is a record.
 func (c *cluster) anchor(key []byte) (logTimeMs uint64, err error) {
-	err = c.retry(func(ctx context.Context, node pb.KVClient) error {
-		response, err := node.Get(ctx, &pb.GetRequest{Key: key})
-		logTimeMs = response.GetHeader().GetLogTimeMs()
-		return err
+	response, err := c.retry(func(ctx context.Context, node pb.KVClient) (*pb.GetResponse, error) {
+		return node.Get(ctx, &pb.GetRequest{Key: key})
 	})
 	if info := errorInfo(err); info.GetReason() == "KEY_NOT_FOUND" {
 		return strconv.ParseUint(info.Metadata["log_time_ms"], 10, 64)
 	}
-	return logTimeMs, err
+	return response.GetHeader().GetLogTimeMs(), err
 }
 
 // An inDoubt is a write that may or may not have been applied. Repeat this request, or call Resolve.
@@ -147,16 +145,15 @@ func (c *cluster) increment(key []byte) (number int64, err error) {
 	}
 	request := &pb.IncrementRequest{Key: key, Delta: 1, RequestId: []byte(rand.Text()), Anchor: anchor}
 	mayBeApplied := false
-	err = c.retry(func(ctx context.Context, node pb.KVClient) error {
+	response, err := c.retry(func(ctx context.Context, node pb.KVClient) (*pb.IncrementResponse, error) {
 		response, err := node.Increment(ctx, request) // every attempt has the same id and anchor
-		number = response.GetNumber()
 		mayBeApplied = mayBeApplied || leavesDoubt(err)
-		return err
+		return response, err
 	})
 	if err != nil && mayBeApplied && !slices.Contains(loggedReasons, errorInfo(err).GetReason()) {
 		return 0, &inDoubt{request, err}
 	}
-	return number, err
+	return response.GetNumber(), err
 }
 
 // find returns all matches of a text in an index. Only an empty token ends the pages: a page may be short or empty.
@@ -164,10 +161,8 @@ func (c *cluster) find(index, text string) (matches []*pb.Match, err error) {
 	equals := &pb.GetByIndexRequest_Equals{Equals: []byte(text)}
 	request := &pb.GetByIndexRequest{Index: index, Match: equals, WithRecords: true}
 	for {
-		var page *pb.GetByIndexResponse
-		err := c.retry(func(ctx context.Context, node pb.KVClient) (err error) {
-			page, err = node.GetByIndex(ctx, request)
-			return err
+		page, err := c.retry(func(ctx context.Context, node pb.KVClient) (*pb.GetByIndexResponse, error) {
+			return node.GetByIndex(ctx, request)
 		})
 		if err != nil {
 			return nil, err

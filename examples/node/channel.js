@@ -1,24 +1,24 @@
 // Connects to all nodes of a cluster with grpc-js. See docs/guide/other-languages.md.
 import { randomUUID } from "node:crypto";
-import { readFileSync } from "node:fs";
-import { fileURLToPath } from "node:url";
 import grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
+import serviceConfig from "../service-config-with-ids.json" with { type: "json" };
 
 const FILES = ["api/distributed_storage_engine.proto", "ringhold/v1/kv.proto", "ringhold/v1/queries.proto"];
-const includeDirs = [fileURLToPath(new URL("../../api/proto", import.meta.url))];
+const includeDirs = [`${import.meta.dirname}/../../api/proto`];
 const { api, ringhold } = grpc.loadPackageDefinition(loadSync(FILES, { includeDirs, longs: String, defaults: true }));
 export const SERVICES = { store: api.DistributedStorageEngine, kv: ringhold.v1.KV, queries: ringhold.v1.Queries };
 
 /**
  * Returns a client for each of the SERVICES. They share a channel that retries writes as well as reads, and give each
- * call a request ID. Takes a DNS name with a port, or IPv4 addresses separated by commas.
+ * call a request ID. Takes a DNS name with a port, or IPv4 addresses separated by commas. Disposing of the result,
+ * for example with `using`, closes the channel.
  */
 export function connect(endpoints) {
   const target = endpoints.includes(",") ? `ipv4:${endpoints}` : `dns:///${endpoints}`;
   const credentials = grpc.credentials.createInsecure();
   const channel = new grpc.Channel(target, credentials, {
-    "grpc.service_config": readFileSync(new URL("../service-config-with-ids.json", import.meta.url), "utf8"),
+    "grpc.service_config": JSON.stringify(serviceConfig),
     "grpc.service_config_disable_resolution": 1, // otherwise, a config from DNS would replace this one
     "grpc-node.retry_max_attempts_limit": 15,
     // gRPC retries only what fits in both buffers. The largest request has 4 MiB, plus its framing.
@@ -33,7 +33,7 @@ export function connect(endpoints) {
   // The interceptors of a call would replace those of its client, but a transformer always runs.
   const options = { channelOverride: channel, callInvocationTransformer: addRequestId };
   const clients = Object.entries(SERVICES).map(([name, Service]) => [name, new Service(target, credentials, options)]);
-  return { ...Object.fromEntries(clients), close: () => channel.close() };
+  return { ...Object.fromEntries(clients), [Symbol.dispose]: () => channel.close() };
 }
 
 function addRequestId(properties) {

@@ -3,11 +3,10 @@ package channel
 
 import (
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"os"
 	"strings"
 	"time"
+	"uuid"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
@@ -42,9 +41,7 @@ func Open(endpoints string) (*grpc.ClientConn, error) {
 func addRequestID(ctx context.Context, method string, request, response any,
 	nodes *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
 	if headers, _ := metadata.FromOutgoingContext(ctx); len(headers.Get("ringhold-request-id")) == 0 {
-		id := make([]byte, 16)
-		rand.Read(id)
-		ctx = metadata.AppendToOutgoingContext(ctx, "ringhold-request-id", hex.EncodeToString(id))
+		ctx = metadata.AppendToOutgoingContext(ctx, "ringhold-request-id", uuid.New().String())
 	}
 	return invoke(ctx, method, request, response, nodes, options...)
 }

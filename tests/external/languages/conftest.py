@@ -28,11 +28,12 @@ def clients(tmp_path_factory: pytest.TempPathFactory) -> dict[str, StockClient]:
     node = build_with("load.js", ".", "node", copy)
     java = build_with("Load.java", "src/main/java/example", "java", copy)
     classes = f"{java}/target/classes:{java}/target/dependency/*"
+    # Without the optimizing compiler, the JVM leaves more CPU time to the nodes.
+    java_options = ["-XX:TieredStopAtLevel=1", "--enable-native-access=ALL-UNNAMED"]
     built = [
         StockClient("Go", [str(go / "client")], [], WITH_IDS, go),
         StockClient("Node.js", ["node", str(node / "load.js")], [], WITH_IDS),
-        # Without the optimizing compiler, the JVM leaves more CPU time to the nodes.
-        StockClient("Java", ["java", "-XX:TieredStopAtLevel=1", "-cp", classes, "example.Load"], [], WITH_IDS, java),
+        StockClient("Java", ["java", *java_options, "-cp", classes, "example.Load"], [], WITH_IDS, java),
         StockClient("Python", PLAIN_STUBS, [], WITH_IDS),
     ]
     return {client.name: client for client in built}

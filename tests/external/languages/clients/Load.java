@@ -41,7 +41,7 @@ import ringhold.v1.IndexEntry;
 import ringhold.v1.KVGrpc;
 
 /** A client for support/stock_clients.py, with the channel of examples/java. The test copies it there. */
-public final class Load {
+final class Load {
   private static final int WORKERS_PER_SERVICE = 4;
   private static final List<Function<ByteString, List<Step<?>>>> SERVICES = List.of(Load::storeSteps, Load::kvSteps);
 
@@ -63,7 +63,7 @@ public final class Load {
         status = Status.fromThrowable(error);
       }
       String message = String.valueOf(status.getDescription()).replaceAll("\\s+", " ");
-      System.out.println(name + " " + began + " " + status.getCode().value() + " " + message);
+      IO.println(name + " " + began + " " + status.getCode().value() + " " + message);
       return status.isOk();
     }
   }
@@ -101,7 +101,7 @@ public final class Load {
     for (var steps : SERVICES) {
       List<Call> calls = new ArrayList<>();
       for (int number = 0; number < count; number++) {
-        calls.add(steps.apply(newId()).get(0).start(channel, 120));
+        calls.add(steps.apply(newId()).getFirst().start(channel, 120));
       }
       for (Call call : calls) {
         call.report();
@@ -184,10 +184,10 @@ public final class Load {
 
   private static void obey(ManagedChannel channel, String[] words) {
     try {
-      System.out.println(words[0] + " 0 " + HexFormat.of().formatHex(callStore(channel, words).toByteArray()));
+      IO.println(words[0] + " 0 " + HexFormat.of().formatHex(callStore(channel, words).toByteArray()));
     } catch (InvalidProtocolBufferException | RuntimeException error) {
       int code = Status.fromThrowable(error).getCode().value();
-      System.out.println(words[0] + " " + code + " " + error.toString().replaceAll("\\s+", " "));
+      IO.println(words[0] + " " + code + " " + error.toString().replaceAll("\\s+", " "));
     }
   }
 
@@ -207,7 +207,7 @@ public final class Load {
         .build();
   }
 
-  public static void main(String[] args) throws Exception {
+  void main(String[] args) throws Exception {
     ManagedChannel channel = open(args[0], args[1]);
     switch (args[2]) {
       case "burst" -> burst(channel, Integer.parseInt(args[3]));

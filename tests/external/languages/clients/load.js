@@ -7,7 +7,7 @@ import { SERVICES, call, connect } from "./channel.js";
 
 const WORKERS_PER_SERVICE = 4;
 const [endpoints, serviceConfig, mode, number, valueBytes] = process.argv.slice(2);
-const { close, ...clients } = serviceConfig ? connectWithConfigAlone() : connect(endpoints);
+using clients = serviceConfig ? connectWithConfigAlone() : connect(endpoints);
 const newId = () => Buffer.from(randomUUID());
 
 const REQUESTS = {
@@ -29,7 +29,7 @@ function connectWithConfigAlone() {
   const [target, credentials] = [`ipv4:${endpoints}`, grpc.credentials.createInsecure()];
   const channel = new grpc.Channel(target, credentials, { "grpc.service_config": serviceConfig, "grpc.enable_http_proxy": 0 });
   const client = (Service) => new Service(target, credentials, { channelOverride: channel });
-  return { store: client(SERVICES.store), kv: client(SERVICES.kv), close: () => channel.close() };
+  return { store: client(SERVICES.store), kv: client(SERVICES.kv), [Symbol.dispose]: () => channel.close() };
 }
 
 /** Reports the call, and returns whether it has succeeded. */
@@ -80,4 +80,3 @@ if (mode === "burst") {
   process.stdin.resume();
   await Promise.all(services.map((service) => times(WORKERS_PER_SERVICE, () => work(service))));
 }
-close();

@@ -13,10 +13,10 @@ import ringhold.v1.IncrementRequest;
 import ringhold.v1.KVGrpc;
 
 /** Stores and finds a record, and counts a visit with gRPC's own retries. See docs/guide/other-languages.md. */
-public final class Basic {
+final class Basic {
   private static final String DEV_ENDPOINTS = "127.0.0.1:50051,127.0.0.1:50053,127.0.0.1:50055";
 
-  public static void main(String[] args) throws IOException {
+  void main() throws IOException {
     String endpoints = System.getenv().getOrDefault("RINGHOLD_ENDPOINTS", DEV_ENDPOINTS);
     ManagedChannel channel = Channels.open(endpoints);
     try {
@@ -33,12 +33,12 @@ public final class Basic {
     store.withDeadlineAfter(10, SECONDS).set(pet.setIndex("species").setIndexValue(copyFromUtf8("dog")).build());
     var query = GetByIndexRequest.newBuilder().setIndex("species").setValue(copyFromUtf8("dog"));
     var found = store.withDeadlineAfter(10, SECONDS).getByIndex(query.build());
-    System.out.println(found.getKeysList().stream().map(ByteString::toStringUtf8).toList());
+    IO.println(found.getKeysList().stream().map(ByteString::toStringUtf8).toList());
   }
 
   private static void countVisit(ManagedChannel channel) {
     var request = IncrementRequest.newBuilder().setKey(copyFromUtf8("visits/pets")).setDelta(1).build();
     var response = KVGrpc.newBlockingStub(channel).withDeadlineAfter(10, SECONDS).increment(request);
-    System.out.println("visit " + response.getNumber());
+    IO.println("visit " + response.getNumber());
   }
 }
