@@ -62,6 +62,8 @@ class ScriptedServer(grpc.GenericRpcHandler):
             case ["overloaded", pushback_ms]:
                 context.set_trailing_metadata([("grpc-retry-pushback-ms", pushback_ms)])
                 context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, "the node is overloaded")
+            case ["unknown"]:
+                context.abort(grpc.StatusCode.UNKNOWN, "channel closed")  # grpc-java, for some broken connections
             case ["silent"]:
                 ended = Event()
                 context.add_callback(ended.set)
@@ -117,13 +119,13 @@ def alone(client: StockClient) -> Iterator[RemoteClient]:
 
 def test_each_call_has_one_id(guided: RemoteClient, server: ScriptedServer) -> None:
     """All its attempts carry that ID, even with the largest value, and no other call does."""
-    keys = [new_key("unavailable", "overloaded 1") for _ in range(3)]
+    keys = [new_key("unavailable", "overloaded 1", "unknown") for _ in range(3)]
     requests = [SetRequest(key=keys[0]), SetRequest(key=keys[1], value=bytes(MIB)), DeleteRequest(key=keys[2])]
     seen = set()
     for request in requests:
         assert guided.call(request).code == OK
-        first, second, third = server.attempts[request.key]
-        assert first.request_ids == second.request_ids == third.request_ids
+        first, *retries = server.attempts[request.key]
+        assert [retry.request_ids for retry in retries] == [first.request_ids] * 3
         (request_id,) = first.request_ids
         seen.add(uuid.UUID(request_id))
     assert len(seen) == len(requests)
@@ -161,7 +163,8 @@ def test_the_callers_own_id_is_kept(guided: RemoteClient, server: ScriptedServer
 
 
 @pytest.mark.parametrize(
-    ("failure", "code"), [("unavailable", Code.UNAVAILABLE), ("overloaded 1", Code.RESOURCE_EXHAUSTED)]
+    ("failure", "code"),
+    [("unavailable", Code.UNAVAILABLE), ("overloaded 1", Code.RESOURCE_EXHAUSTED), ("unknown", Code.UNKNOWN)],
 )
 def test_the_config_without_ids_repeats_no_write(
     failure: str, code: Code, alone: RemoteClient, server: ScriptedServer

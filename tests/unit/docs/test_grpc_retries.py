@@ -16,8 +16,8 @@ from ringhold.node.server.methods import BACKUPS, KV, METHODS, QUERIES, SIMPLE, 
 EXAMPLES = ROOT / "examples"
 PYTHON_CHANNEL = EXAMPLES / "python" / "channel.py"
 ALONE, WITH_IDS = "service-config.json", "service-config-with-ids.json"
-TRANSIENT = {"UNAVAILABLE", "RESOURCE_EXHAUSTED"}
-"""Neither proves that nothing was applied, because gRPC itself gives both to calls whose connection ends."""
+TRANSIENT = {"UNAVAILABLE", "RESOURCE_EXHAUSTED", "UNKNOWN"}
+"""None proves that nothing was applied, because gRPC itself gives each to calls whose connection ends."""
 PAGED_WRITES = {f"{KV}/DeleteRange", f"{KV}/DeleteMatches", f"{QUERIES}/PatchMatches", f"{QUERIES}/DeleteByCriteria"}
 """Their first call changes nothing, and each page token takes effect once."""
 HEADER = "ringhold-request-id"
