@@ -1,5 +1,6 @@
 // Connects to all nodes of a cluster with grpc-js. See docs/guide/other-languages.md.
 import { randomUUID } from "node:crypto";
+import { promisify } from "node:util";
 import grpc from "@grpc/grpc-js";
 import { loadSync } from "@grpc/proto-loader";
 import serviceConfig from "../service-config-with-ids.json" with { type: "json" };
@@ -42,10 +43,48 @@ function addRequestId(properties) {
   return { ...properties, metadata };
 }
 
+// Node.js closes an HTTP/2 connection on which more than 5,000 frames wait, and fails all of its calls.
+const RUNNING_CALLS_MAX = 2_500;
+const queuesByChannel = new WeakMap();
+
+/** Lets the calls beyond RUNNING_CALLS_MAX wait, in their order. */
+class CallQueue {
+  #running = 0;
+  #waiting = new Set();
+
+  /** Waits for a turn, or fails like gRPC at the deadline. */
+  async enter(deadline) {
+    if (this.#running < RUNNING_CALLS_MAX) {
+      this.#running++;
+      return;
+    }
+    const { promise, resolve, reject } = Promise.withResolvers();
+    const timer = setTimeout(() => {
+      const status = { code: grpc.status.DEADLINE_EXCEEDED, details: "the deadline passed behind other calls" };
+      this.#waiting.delete(resolve);
+      reject(Object.assign(new Error(status.details), status));
+    }, Math.max(0, deadline - Date.now()));
+    this.#waiting.add(resolve);
+    await promise;
+    clearTimeout(timer);
+  }
+
+  /** Hands the turn to the next call. */
+  leave() {
+    const [startNext] = this.#waiting;
+    if (this.#waiting.delete(startNext)) startNext();
+    else this.#running--;
+  }
+}
+
 /** Calls a unary method with a deadline, and returns a promise of the response. */
-export function call(client, method, request, timeoutMs = 10_000) {
-  return new Promise((resolve, reject) => {
-    const options = { deadline: Date.now() + timeoutMs };
-    client[method](request, options, (error, response) => (error ? reject(error) : resolve(response)));
-  });
+export async function call(client, method, request, timeoutMs = 10_000) {
+  const deadline = Date.now() + timeoutMs;
+  const queue = queuesByChannel.getOrInsertComputed(client.getChannel(), () => new CallQueue());
+  await queue.enter(deadline);
+  try {
+    return await promisify(client[method]).call(client, request, { deadline });
+  } finally {
+    queue.leave();
+  }
 }

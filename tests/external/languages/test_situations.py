@@ -48,7 +48,7 @@ def plain(guided: list[StockClient]) -> list[StockClient]:
 
 
 def test_a_burst_waits(route: str, cluster: Situations, plain: list[StockClient]) -> None:
-    """5,000 concurrent Sets on one connection succeed without a retry policy."""
+    """5,000 concurrent Sets on one connection succeed without a retry policy. In Node.js, `call` holds half back."""
     calls = {}
     for client in plain:
         calls |= cluster.burst(client if route == "nginx" else replace(client, endpoints=[cluster.nodes[0].grpc]))
