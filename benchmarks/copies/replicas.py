@@ -25,7 +25,10 @@ class LocalReplicas:
     def scan(self, *, page_size: int, timeout: float) -> AsyncIterator[Any]:
         return self._items("Scan", wire.scan_request(None, None, None, None), page_size, timeout)
 
-    def find(self, name: str, *, with_records: bool, page_size: int, timeout: float) -> AsyncIterator[Any]:
+    def find(
+        self, name: str, *, with_records: bool, missing_ok: bool, page_size: int, timeout: float
+    ) -> AsyncIterator[Any]:
+        assert missing_ok, "only the Python client refuses an unknown index"
         request = wire.query_request(name, None, None, None, None)
         request.with_records = with_records
         return self._items("GetByIndex", request, page_size, timeout)
