@@ -89,7 +89,10 @@ class CrashRun:
         work = asyncio.gather(*(program.run(SETTINGS, lambda: is_over) for program in simulator.clients))
         await asyncio.sleep(3)
         self.simulator = simulator
+        founders = len(simulator.machines)
         await self._join(simulator)
+        if len(simulator.machines) == founders:  # one is lost, so a decommission would leave too few and be refused
+            await self._join(simulator)
         await self._leave(simulator)
         self.simulator = None
         is_over = True
