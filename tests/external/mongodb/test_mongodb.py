@@ -6,7 +6,7 @@ Ringhold has the documents twice: under a prefix with indexes, and under one wit
 import json
 import os
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from decimal import Context, Decimal
 from functools import partial
 from random import Random
@@ -17,6 +17,7 @@ from external.mongodb import generated
 from external.mongodb.generated import any_filter, as_bson
 from external.mongodb.server import running_mongodb
 from model.filters import as_meant
+from msgspec import to_builtins
 from pymongo import ReturnDocument
 from pymongo.errors import WriteError
 
@@ -78,7 +79,7 @@ def stored(client, collection, prefixes, documents):
     views = [client.namespace(prefix).with_codec("json") for prefix in prefixes]
     for view in views:
         for number, each in enumerate(documents):
-            view.set(str(number), each)
+            view.set(str(number), to_builtins(each))  # decimals and times as strings, which the codec leaves to us
     return views
 
 
@@ -236,7 +237,8 @@ def any_change(random):
         case "extreme":
             name = random.choice(("minimum", "maximum"))
             field = random.choice(("number", "text", "price", "time"))
-            bound = {field: random.choice(generated.PATHS[field])}
+            value = random.choice(generated.PATHS[field])
+            bound = {field: value.astimezone(UTC) if isinstance(value, datetime) else value}  # no other can be stored
             return {name: bound}, {f"${name[:3]}": bound}
     amount = random.choice(generated.PRICES)
     return {"add": {"price": str(amount)}}, {"$inc": {"price": amount}}
@@ -273,7 +275,7 @@ def test_list_changes(client, mongodb, random):
         except WriteError:
             is_refused = True
         view = client.namespace(random.choice(("changed/", "lists/"))).with_codec("json")
-        view.set("0", document)
+        view.set("0", to_builtins(document))
         if is_refused:
             with pytest.raises(Conflict):
                 view.patch("0", **ours)
