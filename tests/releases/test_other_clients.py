@@ -25,6 +25,7 @@ LATER_COMMANDS = (
     "export instant.jsonl --consistent",
     "backup create backups",
     "backup restore backups --prefix document --overwrite --yes",
+    "set resident 1 --index city=Paris",
     "delete-matches city Paris --yes",
     "index drop by_n --yes",
     "cluster upgrade --dry-run",
@@ -85,11 +86,17 @@ def test_released_commands_with_these_nodes(release, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with node_of(None, tmp_path) as node:
         printed = described_by(release, f"outputs.output_surface({node.grpc!r}, {str(tmp_path)!r})")
+    (without_users := tmp_path / "without-users").mkdir()  # the commands above have left some
+    with node_of(None, without_users) as node:
         for line in LATER_COMMANDS:
             done = release.python("-P", "-m", "ringhold", *shlex.split(line), "--endpoints", node.grpc)
             assert done.returncode == 0, (line, done.stderr)
     if release == RELEASE_0_11:  # the only one whose outputs are recorded
-        assert facts.breaks(recorded_outputs(), printed) <= {"json recover inspect", "json config show"}
+        changed = facts.unannounced(facts.breaks(recorded_outputs(), printed))
+        assert changed <= {
+            "json recover inspect",
+            "json config show",
+        }
 
 
 @pytest.mark.exhaustive

@@ -22,6 +22,7 @@ from ringhold.node.state.datadir.process_directories import member_directories
 
 from .nodes import NodeProcess, run_ringhold, running_nodes, wait_until
 from .ports import are_free, free_ports
+from .releases import Release
 
 RUNBOOK = Path(__file__).parents[2] / "docs/operate/lost-disks.md"
 HEALTH_WAIT_S = 50
@@ -49,12 +50,16 @@ STAGES_ON = {Disk.INTACT: 4, Disk.SHORT: 3, Disk.OLD: 2, Disk.EMPTY: 0, Disk.GON
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """The settings of a cluster. If it `is_grown`, the first machine has created it alone."""
+    """The settings of a cluster. If it `is_grown`, the first machine has created it alone.
+
+    With a `founder`, it has the feature level of that release, which can therefore open its directories.
+    """
 
     replicas: int = 3
     processes: int = 1
     is_grown: bool = False
     engine: str = "sqlite"
+    founder: Release | None = None
 
 
 def records_of(stages: int) -> dict[bytes, bytes]:
@@ -93,6 +98,9 @@ class History:
             with running_nodes([alone := replace(nodes[0], arguments=nodes[0].arguments[:-2])]):  # without seeds
                 stop([alone], signal.SIGINT)
             shutil.copytree(nodes[0].data_dir, folder / "alone", ignore=NO_BALLAST)
+        if shape.founder is not None:
+            with running_nodes(founders := [replace(node, release=shape.founder) for node in nodes]):
+                stop(founders, signal.SIGINT)
         for stage in STAGES[1:]:
             with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=30) as client:
                 wait_until(partial(self._is_complete, client), "all nodes have their replicas")

@@ -8,10 +8,14 @@ from pathlib import Path
 import typer.main
 
 from ringhold.api.limits import Limits
-from ringhold.api.views.errors import CommandFailed, ExitCode
 from ringhold.node.cli.root import PROGRAM
 from ringhold.node.cli.settings import given_settings, settings_in_environment
 from ringhold.node.config import NodeConfig
+
+try:
+    from ringhold.api.views.errors import CommandFailed, ExitCode
+except ModuleNotFoundError:  # this module also runs in the releases up to 0.11.0
+    from ringhold.api.cli.errors import CommandFailed, ExitCode
 
 KINDS = ("command", "exit")
 

@@ -4,6 +4,7 @@ A surface maps subjects to sets of words, and is stored as one line for each sub
 word is something that the version offers. A word with `!` is something that it demands, such as a required argument.
 """
 
+import re
 from pathlib import Path
 
 RECORDING = Path(__file__).with_name("last_release.txt")
@@ -39,3 +40,9 @@ def breaks(release, present):
         demanded = {word for word in present[subject] - words if word.startswith(DEMAND)}
         found |= {f"{subject}: {word}" for word in gone | demanded}
     return found
+
+
+def unannounced(found):
+    """Those of the breaks that announced_breaks.txt does not list."""
+    lines = RECORDING.with_name("announced_breaks.txt").read_text().splitlines()
+    return {each for each in found if not any(re.fullmatch(line, each) for line in lines if line[:1] != "#")}

@@ -1,7 +1,6 @@
 """What the last release offered to programs is still there, apart from announced_breaks.txt. See facts.py."""
 
 import json
-import re
 from pathlib import Path
 
 import pytest
@@ -44,14 +43,9 @@ STUBS = {
     )
 }
 
-ANNOUNCED = [
-    line for line in Path(__file__).with_name("announced_breaks.txt").read_text().splitlines() if line[:1] != "#"
-]
-
 
 def breaks(kinds, present):
-    found = facts.breaks(facts.of_kinds(RELEASE, *kinds), present)
-    return {each for each in found if not any(re.fullmatch(pattern, each) for pattern in ANNOUNCED)}
+    return facts.unannounced(facts.breaks(facts.of_kinds(RELEASE, *kinds), present))
 
 
 def python_breaks():

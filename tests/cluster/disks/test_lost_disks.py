@@ -210,7 +210,7 @@ def test_the_runbook_allows_for_starts_on_new_disks(
 @pytest.mark.exhaustive
 def test_set_rf_cures_a_recovery_by_an_earlier_release(history_of: Histories, tmp_path: Path) -> None:
     """Its plan has left every partition with one replica, although all three nodes survive."""
-    nodes = history_of(USUAL).after_disaster(tmp_path, (INTACT, EMPTY, EMPTY))
+    nodes = history_of(Shape(founder=RELEASE_0_10)).after_disaster(tmp_path, (INTACT, EMPTY, EMPTY))
     with operating(nodes, USUAL) as operator:
         start_and_wait(nodes)
         stop(nodes)
@@ -229,7 +229,7 @@ def test_a_copy_without_its_engine_stops_unless_its_original_has(
     history_of: Histories, tmp_path: Path, release: Release | None
 ) -> None:
     """Each start beside the running original fails. Afterwards it is a node at a new address, and rebuilds itself."""
-    nodes = history_of(USUAL).after_disaster(tmp_path, (INTACT,) * 3)
+    nodes = history_of(Shape(founder=release)).after_disaster(tmp_path, (INTACT,) * 3)
     original, copy = nodes[2], moved(nodes[2], tmp_path / "copy")
     for node in nodes:
         node.release = release
