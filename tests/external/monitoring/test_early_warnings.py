@@ -33,7 +33,7 @@ def test_only_the_clusters_at_risk_get_alerts(tmp_path: Path) -> None:
         dev.set("key", "value")
         backup.follow_cluster(dev, backups, events=backup.BackupEvents(progress=lambda *_: stop.set()), stop=stop)
         backup.keep_standby(standby, backups, backup.RestoreOptions(), stop=stop)
-        backup.run_restore(restored, backup.plan_restore(restored, backups, backup.RestoreOptions()))
+        backup.run_restore(restored, backup.plan_restore(restored, backups, backup.RestoreOptions(at="latest")))
 
         with Client(nodes[3].grpc, tls=Tls(certs / "ca.crt")) as anonymous:
             root = anonymous.admin.create_user("root", roles=["admin"])
