@@ -34,6 +34,11 @@ class Changes:
         servers = enumerate(self._cluster.servers)
         return {name_of(number): server for number, server in servers if number not in self._down}
 
+    async def start_second_node(self) -> None:
+        """Returns as soon as both nodes serve, which is before the replicas are copied."""
+        self._cluster.join()
+        await asyncio.to_thread(self._cluster.wait_until_ready)
+
     async def grow_to_three(self) -> None:
         while len(self._cluster.servers) < NODES:
             self._cluster.join()

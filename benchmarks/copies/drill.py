@@ -100,6 +100,7 @@ class Drill:
     async def run(self) -> None:
         """Raises BenchmarkFailed or RingholdError."""
         options, changes, dataset = self.options, self.changes, self.traffic.ledger.dataset
+        await changes.start_second_node()  # without load, because the only node restarts and nobody answers meanwhile
         await self._under_load("grow to 3", changes.grow_to_three, options.writes)
         if not dataset.is_large:
             await self._under_load("grow to 4", changes.join, options.writes)
