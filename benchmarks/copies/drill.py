@@ -189,7 +189,8 @@ class Drill:
         step.failed = len(latencies.failures)
         step.failures = frequent_failures(latencies.failures)
         step.slowest_s = max(latencies.seconds, default=0.0)
-        step.copies = await asyncio.to_thread(copies_of, self.cluster.servers, step.began_at)
+        since = 0.0 if step is self.outcome.steps[0] else step.began_at  # the second node starts before the first step
+        step.copies = await asyncio.to_thread(copies_of, self.cluster.servers, since)
         step.disk_bytes = {
             name: await asyncio.to_thread(disk_bytes_of, self.cluster.folder / name / "engine")
             for name in self.changes.running
