@@ -247,6 +247,29 @@ def test_replicas_of_a_removed_dead_node_are_replaced() -> None:
     run_without_faults(scenario)
 
 
+def test_a_decommission_that_waits_for_a_dead_node_ends_with_its_removal() -> None:
+    """The leaving node then stops at once, so clients without retries must already avoid it."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(20)
+        await cluster.join()
+        dead = await cluster.join()
+        await cluster.wait_until_settled()
+        dead.crash(0.0, silently=True)
+        cluster.machines.remove(dead)
+        await cluster.change_topology(ClusterOperation(decommission="n1"))
+        await pass_time(10)  # until gossip reports the node as dead
+        assert cluster.state("n1") is NodeState.LEAVING
+        cluster.simulator.update_endpoints()
+        staying = tuple(cluster.machine(name).grpc_address for name in ("n2", "n3", "n4"))
+        assert {client.endpoints for client in cluster.simulator.clients} == {staying}
+        await cluster.change_topology(ClusterOperation(remove=dead.name))
+        await cluster.wait_until(lambda: cluster.state("n1") is NodeState.REMOVED)
+        await cluster.check_records(20, "n2")
+
+    run_without_faults(scenario)
+
+
 def test_a_removal_that_would_destroy_a_majority_is_refused() -> None:
     """With two replicas each group needs both. The node stays a member, so that it can return.
 

@@ -180,10 +180,16 @@ class MembershipNemesis:
         self._trace.count("topology change accepted")
         return True
 
+    def is_leaving(self, machine: Machine) -> bool:
+        return self._newest_state(machine) is NodeState.LEAVING
+
     def is_removed(self, machine: Machine) -> bool:
+        return self._newest_state(machine) is NodeState.REMOVED
+
+    def _newest_state(self, machine: Machine) -> NodeState | None:
         topology = newest_topology(self._machines)
         node = topology.node(machine.node_id) if topology else None
-        return node is not None and node.state is NodeState.REMOVED
+        return node.state if node else None
 
     def _record(self, kind: str, what: str) -> None:
         self._trace.count(f"fault: {kind}")
