@@ -3,12 +3,13 @@
 import asyncio
 from collections.abc import Iterator
 
-from ringhold.api.errors import Reason
+from ringhold.api.errors import Conflict, Reason
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
 from ringhold.node.state.statemachine.contract import load_state
 from ringhold.node.state.storage.keyspace import history_key, log_key
-from ringhold.ring.topology import SYSTEM_GROUP
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
+from ..world.membership_nemesis import newest_topology
 from ..world.simulator import Simulator
 from .stepping_client import SteppingClient
 
@@ -32,6 +33,8 @@ class Purger(SteppingClient):
 
     async def purge_and_check(self, simulator: Simulator) -> list[str]:
         """Make a whole purge of a healthy cluster. Returns the old log entries and changes that it has left."""
+        if lost := lost_members(simulator):
+            return await self._check_refusal(lost)
         states = {
             group: max((load_state(each, group) for each in engines.values()), key=lambda it: it.applied_index)
             for group, engines in simulator._replicas().items()
@@ -51,3 +54,21 @@ class Purger(SteppingClient):
                         yield f"after a purge, {name} has an old change of group {group}"
 
         return list(left())
+
+    async def _check_refusal(self, lost: list[str]) -> list[str]:
+        """The disk of a lost node may have deleted values, so the purge must refuse and name exactly these nodes."""
+        try:
+            await self._ask(BeginPurgeRequest(), Reason.PURGE_BLOCKED)
+        except Conflict as error:
+            if error.details.get("nodes") != ",".join(lost):
+                raise
+            self._trace.count("purge refused for a lost node")
+            return []
+        return [f"a purge begins without {lost}"]
+
+
+def lost_members(simulator: Simulator) -> list[str]:
+    """The sorted names of the nodes that are lost for good, and have been neither removed nor replaced."""
+    topology, ids = newest_topology(simulator.machines), {machine.node_id for machine in simulator.machines}
+    assert topology is not None
+    return sorted(node.name for node in topology.nodes if node.state is not NodeState.REMOVED and node.id not in ids)
