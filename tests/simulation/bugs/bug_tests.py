@@ -93,25 +93,21 @@ FOUND_BY_MORE_SEEDS = frozenset(
 
 
 LIKELY_SEEDS = {
-    "conflicting_entries_kept": 1,
-    "election_restriction_ignored": 1,
-    "lease_not_checked": 3,
+    "lease_not_checked": 2,
     "lease_without_drift_margin": 2,
     "lost_batches_not_noticed": 2,
-    "lost_request_retried_with_new_id": 1,
     "mark_written_before_sync": 4,
-    "node_removed_while_holding_replicas": 1,
-    "page_merged_past_cut": 1,
+    "marker_after_broken_hold": 1,
+    "node_removed_while_holding_replicas": 4,
+    "old_replica_id_accepted": 1,
     "rebalancers_of_any_epoch": 1,
+    "rebuilt_node_bootstraps_again": 1,
     "replica_destroyed_before_commit": 1,
     "replica_id_reused": 1,
-    "resolve_answers_without_logging": 3,
-    "snapshot_without_index_entries": 1,
-    "stale_epoch_accepted": 7,
-    "tombstones_ignored": 6,
-    "visible_before_commit": 2,
-    "vote_granted_while_supporting": 4,
+    "stale_epoch_accepted": 5,
+    "visible_before_commit": 4,
     "voter_added_without_learner_phase": 1,
+    "write_retried_without_id": 10,
 }
 """The seed to try first, if it is not 0. An outdated one costs only time: `make sim-bugs` prints the right one."""
 
