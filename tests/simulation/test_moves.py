@@ -265,6 +265,8 @@ def test_a_decommission_that_waits_for_a_dead_node_ends_with_its_removal() -> No
         assert {client.endpoints for client in cluster.simulator.clients} == {staying}
         await cluster.change_topology(ClusterOperation(remove=dead.name))
         await cluster.wait_until(lambda: cluster.state("n1") is NodeState.REMOVED)
+        cluster.simulator.update_endpoints()
+        assert {client.endpoints for client in cluster.simulator.clients} == {staying}
         await cluster.check_records(20, "n2")
 
     run_without_faults(scenario)

@@ -32,7 +32,10 @@ class Purger(SteppingClient):
             await asyncio.sleep(self._rng.uniform(0, PAUSE_S_MAX))
 
     async def purge_and_check(self, simulator: Simulator) -> list[str]:
-        """Make a whole purge of a healthy cluster. Returns the old log entries and changes that it has left."""
+        """Make a whole purge of a healthy cluster. Returns the old log entries and changes that it has left.
+
+        While a member is lost, check that the purge refuses instead.
+        """
         if lost := lost_members(simulator):
             return await self._check_refusal(lost)
         states = {

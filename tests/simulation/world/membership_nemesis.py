@@ -181,7 +181,8 @@ class MembershipNemesis:
         return True
 
     def is_leaving(self, machine: Machine) -> bool:
-        return self._newest_state(machine) is NodeState.LEAVING
+        """Also if its node is removed already, and only the machine is left."""
+        return self._newest_state(machine) in (NodeState.LEAVING, NodeState.REMOVED)
 
     def is_removed(self, machine: Machine) -> bool:
         return self._newest_state(machine) is NodeState.REMOVED

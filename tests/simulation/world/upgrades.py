@@ -122,6 +122,9 @@ class MixedReleases:
         for machine in [each for each in self._machines if self._runs_old_release(each)]:
             simulator.update_endpoints(machine)
             await asyncio.sleep(1)  # requests without retries that are on their way
+            simulator.membership.retire_removed_machines()  # a decommission may end late
+            if machine.is_retired:
+                continue
             await machine.stop()
             machine.boot()
             await simulator.wait_until_healthy()
