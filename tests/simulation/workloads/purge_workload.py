@@ -7,9 +7,8 @@ from ringhold.api.errors import Conflict, Reason
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import BeginPurgeRequest, ContinuePurgeRequest
 from ringhold.node.state.statemachine.contract import load_state
 from ringhold.node.state.storage.keyspace import history_key, log_key
-from ringhold.ring.topology import SYSTEM_GROUP, NodeState
+from ringhold.ring.topology import SYSTEM_GROUP
 
-from ..world.membership_nemesis import newest_topology
 from ..world.simulator import Simulator
 from .stepping_client import SteppingClient
 
@@ -36,7 +35,7 @@ class Purger(SteppingClient):
 
         While a member is lost, check that the purge refuses instead.
         """
-        if lost := lost_members(simulator):
+        if lost := simulator.membership.lost_members():
             return await self._check_refusal(lost)
         states = {
             group: max((load_state(each, group) for each in engines.values()), key=lambda it: it.applied_index)
@@ -68,10 +67,3 @@ class Purger(SteppingClient):
             self._trace.count("purge refused for a lost node")
             return []
         return [f"a purge begins without {lost}"]
-
-
-def lost_members(simulator: Simulator) -> list[str]:
-    """The sorted names of the nodes that are lost for good, and have been neither removed nor replaced."""
-    topology, ids = newest_topology(simulator.machines), {machine.node_id for machine in simulator.machines}
-    assert topology is not None
-    return sorted(node.name for node in topology.nodes if node.state is not NodeState.REMOVED and node.id not in ids)

@@ -180,6 +180,13 @@ class MembershipNemesis:
         self._trace.count("topology change accepted")
         return True
 
+    def lost_members(self) -> list[str]:
+        """The sorted names of the nodes that are lost for good, and have been neither removed nor replaced."""
+        topology, ids = newest_topology(self._machines), {machine.node_id for machine in self._machines}
+        assert topology is not None
+        members = (node for node in topology.nodes if node.state is not NodeState.REMOVED)
+        return sorted(node.name for node in members if node.id not in ids)
+
     def is_leaving(self, machine: Machine) -> bool:
         """Also if its node is removed already, and only the machine is left."""
         return self._newest_state(machine) in (NodeState.LEAVING, NodeState.REMOVED)

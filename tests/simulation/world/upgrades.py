@@ -132,9 +132,7 @@ class MixedReleases:
             simulator.trace.count("node upgraded under load")
         await simulator.membership.change_topology(RAISE)
         self.check_members()
-        topology = newest_topology(self._machines)
-        present = {machine.node_id for machine in self._machines}
-        if any(node.state is not NodeState.REMOVED and node.id not in present for node in topology.nodes):
+        if simulator.membership.lost_members():
             return  # a node is lost and was not removed, so the level must stay
         if self.level != FEATURE_LEVEL:
             simulator.history.add_violation(f"after the upgrade the level is {self.level}")
