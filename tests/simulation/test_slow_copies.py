@@ -8,12 +8,14 @@ from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.searches import draw_for_throttling, search_for
 from simulation.checkers.history import History
 from simulation.workloads.mixed_run import MixedRun, run_mixed
-from simulation.workloads.slow_copies import SlowCopy
+from simulation.workloads.slow_copies import COPY_S_MAX, SlowCopy
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
 from simulation.world.workers import run_with_bug
+from support import memory_tables
 
 from ringhold.api.errors import InDoubt, error_for
+from ringhold.node.cluster.snapshots.source import PART_POLL_S
 
 pytestmark = pytest.mark.exhaustive
 
@@ -47,6 +49,32 @@ def test_writes_may_time_out_while_writers_outrun_a_repair() -> None:
         if result.counts["failed while writers outran a repair"] and not result.violations:
             return
     pytest.fail("no seed has had timeouts, all of which a repair explains")
+
+
+def draw_for_tables(seed: int) -> Draw:
+    return Draw.only(seed, "registers", "slow_copies", limits=["tables"], faults_s=0)
+
+
+def test_a_stall_that_the_simulator_injects_does_not_count_against_a_copy(monkeypatch) -> None:
+    monkeypatch.setattr(memory_tables, "STALLED_POLLS", int(1.1 * COPY_S_MAX / PART_POLL_S))
+    stalled_polls = []
+
+    async def script(run: MixedRun) -> None:
+        await run.run()
+        stalled_polls.extend(machine.engine.tables.stalled_polls for machine in run.simulator.machines)
+
+    for seed in range(TEST_SEEDS_MAX):
+        result = run_mixed(draw_for_tables(seed), script)
+        assert not result.violations, result.describe()
+        if any(stalled_polls):
+            return
+    pytest.fail("no seed has stalled an export")
+
+
+def test_any_other_wait_for_an_export_counts_against_a_copy(monkeypatch) -> None:
+    monkeypatch.setattr(memory_tables.MemoryExport, "take", lambda _: None)
+    result = run_mixed(draw_for_tables(0))
+    assert "after a copy has begun under writes" in result.violations[0]
 
 
 @pytest.mark.parametrize(

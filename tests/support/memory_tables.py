@@ -1,7 +1,6 @@
 """Tables for a MemoryEngine, so that simulations cover snapshots by files. They are tiny, late, and sometimes fail."""
 
 from collections.abc import Callable, Iterator
-from itertools import repeat
 from random import Random
 
 from msgspec import msgpack
@@ -50,6 +49,7 @@ class MemoryTables:
         self._engine = engine
         self._rng = rng
         self._failure_chance = failure_chance
+        self.stalled_polls = 0
 
     def begin_export(self, start: bytes, end: bytes) -> MemoryExport:
         return MemoryExport(self._parts(start, end))
@@ -85,7 +85,9 @@ class MemoryTables:
             if self._rng.random() < self._failure_chance:
                 raise TableFailed("the child process was killed")
             if self._rng.random() < self._failure_chance:
-                yield from repeat(None, STALLED_POLLS)
+                for _ in range(STALLED_POLLS):
+                    self.stalled_polls += 1
+                    yield None
             piece, is_last = content[offset : offset + size], offset + size >= len(content)
             part = last_part if is_last else TablePart(0, 0, 0, 0, False, False, last_part.last_key, b"")
             yield part._replace(offset=offset, row_bytes=len(piece), content=piece)

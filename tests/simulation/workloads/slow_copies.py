@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from math import inf
 
 from ringhold.node.cluster.snapshots import brake, chunks
+from ringhold.node.cluster.snapshots.source import PART_POLL_S
 
 from ..checkers.copy_checker import shared_rows
 from ..checkers.index_ledger import GROUPS
@@ -24,7 +25,10 @@ COPY_S = 6.0
 """How long the rows that the group has at the beginning take. The clients have written them in less time."""
 
 COPY_S_MAX = 5 * COPY_S
-"""Writers may take half of the stream, and lengthen the walk until they have to wait."""
+"""Writers may take half of the stream, and lengthen the walk until they have to wait.
+
+The stalls of table exports come on top. They are injected at random, so no multiple of `COPY_S` covers them.
+"""
 
 SLOW_LINK_CHANCE = 0.5
 """Otherwise the rate limit is low."""
@@ -71,8 +75,14 @@ class SlowCopy:
                     raise LivenessViolation(f"under writes, the copy of group {group} begins again: {reason}")
                 return replica_problem(target, simulator.machines, group)
 
-            await simulator._wait_until_none(find_problem, COPY_S_MAX, "after a copy has begun under writes")
+            since = "after a copy has begun under writes"
+            await simulator._wait_until_none(find_problem, COPY_S_MAX, since, excused_s=self._stalled_s)
         simulator.trace.count("slow copy ended under writes")
+
+    def _stalled_s(self) -> float:
+        """How long sources have waited for exports that the simulator has stalled. No other wait is excused."""
+        tables = [machine.engine.tables for machine in self._simulator.machines]
+        return PART_POLL_S * sum(each.stalled_polls for each in tables if each is not None)
 
     def _record_throttling(self) -> None:
         """If writers wait now for a transfer that advances, count the time since the last check as throttled.
