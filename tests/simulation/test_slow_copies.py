@@ -1,13 +1,15 @@
 """The mixed workload finds snapshot transfers that do not end while clients write, or that stall them (P22)."""
 
+import asyncio
 import re
+from itertools import repeat
 
 import pytest
 from simulation.bugs.bug_tests import COPY_VIOLATIONS, TEST_SEEDS_MAX
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.searches import draw_for_throttling, search_for
 from simulation.checkers.history import History
-from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.mixed_run import BEFORE_FAULTS, MixedRun, run_mixed
 from simulation.workloads.slow_copies import COPY_S_MAX, SlowCopy
 from simulation.workloads.swarm import Draw
 from simulation.workloads.workload import WorkloadSettings
@@ -57,24 +59,29 @@ def draw_for_tables(seed: int) -> Draw:
 
 def test_a_stall_that_the_simulator_injects_does_not_count_against_a_copy(monkeypatch) -> None:
     monkeypatch.setattr(memory_tables, "STALLED_POLLS", int(1.1 * COPY_S_MAX / PART_POLL_S))
-    stalled_polls = []
+    excused_s = []
 
     async def script(run: MixedRun) -> None:
-        await run.run()
-        stalled_polls.extend(machine.engine.tables.stalled_polls for machine in run.simulator.machines)
+        await run.start()
+        await run.work_before_faults()
+        copy, began = SlowCopy(run.simulator), asyncio.get_running_loop().time()
+        await run.simulator.run_workload_during(BEFORE_FAULTS, copy.run())
+        excused_s.append(copy._stalled_s())
+        assert excused_s[-1] <= 1.1 * (asyncio.get_running_loop().time() - began)  # clocks drift
+        await run.finish()
 
     for seed in range(TEST_SEEDS_MAX):
         result = run_mixed(draw_for_tables(seed), script)
         assert not result.violations, result.describe()
-        if any(stalled_polls):
+        if excused_s[-1] > COPY_S_MAX:
             return
     pytest.fail("no seed has stalled an export")
 
 
 def test_any_other_wait_for_an_export_counts_against_a_copy(monkeypatch) -> None:
-    monkeypatch.setattr(memory_tables.MemoryExport, "take", lambda _: None)
+    monkeypatch.setattr(memory_tables.MemoryTables, "_parts", lambda *_: repeat(None))
     result = run_mixed(draw_for_tables(0))
-    assert "after a copy has begun under writes" in result.violations[0]
+    assert any("after a copy has begun under writes" in each for each in result.violations), result.describe()
 
 
 @pytest.mark.parametrize(

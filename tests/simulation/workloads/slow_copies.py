@@ -27,7 +27,7 @@ COPY_S = 6.0
 COPY_S_MAX = 5 * COPY_S
 """Writers may take half of the stream, and lengthen the walk until they have to wait.
 
-The stalls of table exports come on top. They are injected at random, so no multiple of `COPY_S` covers them.
+The time of the stalls that are injected into table exports does not count, but the rows written during them do.
 """
 
 SLOW_LINK_CHANCE = 0.5
@@ -80,7 +80,7 @@ class SlowCopy:
         simulator.trace.count("slow copy ended under writes")
 
     def _stalled_s(self) -> float:
-        """How long sources have waited for exports that the simulator has stalled. No other wait is excused."""
+        """How long sources have waited for exports that the simulator has stalled."""
         tables = [machine.engine.tables for machine in self._simulator.machines]
         return PART_POLL_S * sum(each.stalled_polls for each in tables if each is not None)
 
