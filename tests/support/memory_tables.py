@@ -61,16 +61,19 @@ class MemoryTables:
         if self._rng.random() < 0.5:
             yield None
         count, tables = self._rng.randint(1, 3), self._rng.randint(1, 3)
-        limits = {"limit": count * chunks.CHUNK_ROWS_MAX, "bytes_max": count * chunks.CHUNK_BYTES_MAX}
+        limits = {"limit": chunks.CHUNK_ROWS_MAX, "bytes_max": chunks.CHUNK_BYTES_MAX}
         checkpoint: list[tuple[dict[bytes, bytes], TablePart]] = []
         has_next_table = True
         while has_next_table:
-            rows = dict(self._engine.scan(start, end, **limits))
-            last_key = max(rows, default=start)
-            start = last_key + b"\x00"
+            rows, scans, last_key = {}, 0, start
+            while scans < count and (scanned := self._engine.scan(start, end, **limits)):
+                rows.update(scanned)
+                scans, last_key = scans + 1, scanned[-1][0]
+                start = last_key + b"\x00"
             ends_range = not self._engine.scan(start, end, limit=1)
             has_next_table = not ends_range and len(checkpoint) + 1 < tables
-            checkpoint.append((rows, TablePart(0, len(rows), 0, 0, True, ends_range, last_key, b"", 0, has_next_table)))
+            last_part = TablePart(0, len(rows), 0, 0, True, ends_range, last_key, b"", 0, has_next_table, scans)
+            checkpoint.append((rows, last_part))
         for rows, last_part in checkpoint:
             yield from self._table(rows, last_part, count)
 

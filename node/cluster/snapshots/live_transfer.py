@@ -80,6 +80,8 @@ class LiveTransfer:
             if value is not None:
                 ahead += max(share, 1 / rows_max)
         self._chunks_ahead += ahead
+        if self._tables:
+            self._tables.count_written_ahead(ahead)
         return behind + ahead
 
     def prepare(self) -> bool:

@@ -5,6 +5,7 @@ sent, so that damage is detected here and does not spread. See docs/internals/co
 """
 
 import random
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -211,10 +212,11 @@ class SnapshotSource:
             )
         self._make_room(peer_id, request)
         transfer_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        transfer = LiveTransfer(transfer_id=transfer_id, group=group, reader=engine, tables=self._table_walk(request))
+        tables = self._table_walk(request, is_repair=lambda: served.is_repair)
+        transfer = LiveTransfer(transfer_id=transfer_id, group=group, reader=engine, tables=tables)
         self._write_loop.observe_batch = self._note_write
         brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
-        served = ServedTransfer(
+        served: ServedTransfer = ServedTransfer(
             transfer_id,
             peer_id,
             group,
@@ -226,7 +228,7 @@ class SnapshotSource:
         self._transfers[transfer_id] = served
         return served
 
-    def _table_walk(self, request: SnapshotRequest) -> TableWalk | None:
+    def _table_walk(self, request: SnapshotRequest, is_repair: Callable[[], bool]) -> TableWalk | None:
         """The exporter of table files for a request; None if the whole snapshot is sent as rows."""
         group, engine = request.group, self._replica_set.engine
         if engine.tables is None or request.table_engine != engine.name:
@@ -237,8 +239,13 @@ class SnapshotSource:
         def report_failure(reason: str) -> None:
             self._warn("snapshot_table_failed", group=group, reason=reason)
 
-        may_begin = partial(may_begin_export, self._replication, group)
-        return TableWalk(tables=engine.tables, may_begin=may_begin, now=self._clock.now, report_failure=report_failure)
+        return TableWalk(
+            tables=engine.tables,
+            may_begin=partial(may_begin_export, self._replication, group),
+            is_repair=is_repair,
+            now=self._clock.now,
+            report_failure=report_failure,
+        )
 
     def _make_room(self, peer_id: str, request: SnapshotRequest) -> None:
         """Free a slot for a new transfer, or raise SnapshotRefused. A repair never waits for outrun moves."""

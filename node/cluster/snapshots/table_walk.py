@@ -32,20 +32,32 @@ FIRST_PAUSE_CHUNKS = 8
 """Chunks of rows after an abandoned table. The number doubles until a table succeeds, so that a lasting failure costs
 little, and so that the rows soon reach any damage that has stopped the table."""
 
+OWED_PER_WRITTEN_CHUNK = 3
+"""What a repair must gain before its next export, for each chunk that is written ahead of the walk during an export.
+
+Writers can add more than an export gains: the brake can't hold them while the child is late, and gives them a share of
+each part of a large row. One chunk makes up for the write, and one is progress. The third is for what writers add while
+its held keys are sent: CHANGED_ROW_COST times WRITERS_SHARE. What the tables leave unpaid is walked in rows."""
+
 
 class TableWalk:
-    """The table exports of one transfer. `may_begin` is asked before each; `report_failure` learns why one failed."""
+    """The table exports of one transfer. `may_begin` is asked before each; `report_failure` learns why one failed.
+
+    Only a repair owes rows after an export. A move has no brake, so with rows it would fall behind even more.
+    """
 
     def __init__(
         self,
         *,
         tables: Tables,
         may_begin: Callable[[], bool],
+        is_repair: Callable[[], bool],
         now: Callable[[], float],
         report_failure: Callable[[str], None],
     ) -> None:
         self._tables = tables
         self._may_begin = may_begin
+        self._is_repair = is_repair
         self._now = now
         self._report_failure = report_failure
         self._export: TableExport | None = None
@@ -55,6 +67,7 @@ class TableWalk:
         self._used_at = inf
         self._chunks_to_skip = 0
         self._pause_chunks = FIRST_PAUSE_CHUNKS
+        self._owed_chunks = 0.0  # see OWED_PER_WRITTEN_CHUNK
         self.held = ChangedKeys()
         """Keys changed since the export began. Its tables may have their old rows, so they are sent after it."""
 
@@ -68,6 +81,12 @@ class TableWalk:
         if key < self._range[1]:
             self.held.add(key, chunks)
 
+    def count_written_ahead(self, chunks: float) -> None:
+        if self._export is not None:
+            self._owed_chunks += OWED_PER_WRITTEN_CHUNK * chunks
+        elif self._owed_chunks > 0:  # rows pay only with what they gain on the writers
+            self._owed_chunks += chunks
+
     def note_deleted_range(self, start: bytes, end: bytes, changed: ChangedKeys) -> None:
         """Abandon the export if it overlaps a deleted range, because a table might bring the deleted rows back."""
         if max(start, self._range[0]) < min(end, self._range[1]):
@@ -77,7 +96,9 @@ class TableWalk:
         """Begin a table if one is due. Returns whether `take` can be called."""
         self._used_at = self._now()
         is_due = self._export is None and not self._chunks_to_skip and walk.range_bytes_read >= RANGE_BYTES_MIN
-        if is_due and self._may_begin():
+        owes_rows = self._owed_chunks > 0 and self._is_repair()
+        if is_due and not owes_rows and self._may_begin():
+            self._owed_chunks = 0.0
             self._export = self._tables.begin_export(*walk.rest_of_range)
         if self._export is None or self._part is not None:
             return True
@@ -100,6 +121,7 @@ class TableWalk:
         """
         if self._export is None:
             self._chunks_to_skip = max(0, self._chunks_to_skip - 1)
+            self._owed_chunks -= 1
             return None
         part, self._part = self._part, None
         self._keepalive_at = inf
@@ -109,6 +131,9 @@ class TableWalk:
         walk.pass_part(part)
         if part.ends_table:
             self._pause_chunks = FIRST_PAUSE_CHUNKS
+            self._owed_chunks -= part.scans
+        if part.ends_range:  # the walk no longer chases its appends
+            self._owed_chunks = 0.0
         if part.ends_export:
             self.held.move_to(changed)
             self.close()

@@ -33,6 +33,8 @@ class TablePart(NamedTuple):
     """What the part has cost outside the event loop. Only the source needs it, so it is not encoded."""
     has_next_table: bool = False
     """Whether the same export continues with another table after this part. Not encoded either."""
+    scans: int = 0
+    """In a table's last part: how many scans, each limited like a chunk of rows, the table took. Not encoded either."""
 
     @property
     def ends_export(self) -> bool:
@@ -50,7 +52,7 @@ class TablePart(NamedTuple):
         content_at = _HEADER.size + key_bytes
         if len(encoded) < content_at:
             raise ValueError("its key is incomplete")
-        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:], 0.0, False))
+        return TablePart._make((*numbers, encoded[_HEADER.size : content_at], encoded[content_at:], 0.0, False, 0))
 
 
 class TableExport(Protocol):

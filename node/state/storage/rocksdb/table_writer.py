@@ -25,13 +25,14 @@ from ..tables import TablePart
 from .options import open_checkpoint, table_options
 from .views import scan_forward
 
-FRAME = Struct(">Id?")
-"""The length of an encoded part, its `cpu_s` and its `has_next_table`."""
+FRAME = Struct(">Id?I")
+"""The length of an encoded part, and its `cpu_s`, `has_next_table` and `scans`."""
 
 PART_BYTES_MAX = 256 * 1024
 """A part is as large as a chunk of rows, so that a slow link delivers it in the same time."""
 
 ROWS_PER_SCAN = 1024
+"""As in a chunk of rows, so that each full scan replaces at least one such chunk."""
 
 EXPORT_S_MAX = 30.0
 """A table ends early on a slow link. Until it ends, its changed keys pile up and the checkpoint pins old files.
@@ -60,10 +61,10 @@ class StreamedTable:
         self._last_key = start
         self._rows = self._row_bytes = self._value_bytes = 0
         self.sent_bytes = 0
-        self.has_rows = False
+        self.scans = 0
 
     def add(self, rows: list[Row]) -> Iterator[TablePart]:
-        """Write rows into the table, and yield the parts that are full. Raises Damaged."""
+        """Write the rows of a scan into the table, and yield the parts that are full. Raises Damaged."""
         keys, values = zip(*rows, strict=True)
         verify_rows(keys[0][0], values)
         deque(map(self._writer.__setitem__, keys, values), maxlen=0)  # a loop in C
@@ -72,15 +73,16 @@ class StreamedTable:
         self._value_bytes += value_bytes
         self._row_bytes += value_bytes + sum(map(len, keys))
         self._last_key = keys[-1]
-        self.has_rows = True
+        self.scans += 1
         yield from self._full_parts()
 
     def finish(self, *, ends_range: bool, has_next_table: bool) -> Iterator[TablePart]:
-        if self.has_rows:  # RocksDB refuses to finish an empty table
+        if self.scans:  # RocksDB refuses to finish an empty table
             self._writer.finish()
         yield from self._full_parts()
         os.close(self._file)
-        yield self._cut()._replace(ends_table=True, ends_range=ends_range, has_next_table=has_next_table)
+        last = self._cut()
+        yield last._replace(ends_table=True, ends_range=ends_range, has_next_table=has_next_table, scans=self.scans)
 
     def _full_parts(self) -> Iterator[TablePart]:
         while content := os.read(self._file, 4 * PART_BYTES_MAX):
@@ -113,7 +115,7 @@ def parts_of(database: Rdict, order: TableOrder) -> Iterator[TablePart]:
     table = StreamedTable(order.checkpoint, start)
     while rows := scan_forward(database, start, end, ROWS_PER_SCAN, PART_BYTES_MAX):
         age_s = now_s() - began_at
-        if table.has_rows and (table.sent_bytes >= order.table_bytes or age_s >= EXPORT_S_MAX):
+        if table.scans and (table.sent_bytes >= order.table_bytes or age_s >= EXPORT_S_MAX):
             has_next_table = age_s < min(order.reuse_s, EXPORT_S_MAX)
             yield from table.finish(ends_range=False, has_next_table=has_next_table)
             if not has_next_table:
@@ -130,7 +132,8 @@ def send(parts: Iterator[TablePart]) -> None:
         encoded = part.encode()
         usage = resource.getrusage(resource.RUSAGE_SELF)
         cpu_s = usage.ru_utime + usage.ru_stime
-        sys.stdout.buffer.write(FRAME.pack(len(encoded), cpu_s - reported_s, part.has_next_table) + encoded)
+        frame = FRAME.pack(len(encoded), cpu_s - reported_s, part.has_next_table, part.scans)
+        sys.stdout.buffer.write(frame + encoded)
         sys.stdout.buffer.flush()
         reported_s = cpu_s
 

@@ -140,11 +140,11 @@ def _read_part(pipe: IO[bytes]) -> TablePart | None:
     header = pipe.read(FRAME.size)
     if len(header) < FRAME.size:
         return None
-    length, cpu_s, has_next_table = FRAME.unpack(header)
+    length, cpu_s, has_next_table, scans = FRAME.unpack(header)
     encoded = pipe.read(length)
     if len(encoded) < length:
         return None
-    return TablePart.decode(encoded)._replace(cpu_s=cpu_s, has_next_table=has_next_table)
+    return TablePart.decode(encoded)._replace(cpu_s=cpu_s, has_next_table=has_next_table, scans=scans)
 
 
 class ReceivedFile:

@@ -1,6 +1,7 @@
 """A live copy that sends table files ends with the same rows, and falls back to rows whenever a table fails."""
 
 import asyncio
+import re
 from itertools import count
 from random import Random
 
@@ -17,9 +18,11 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.cluster.snapshots import changed_keys, chunks, installer, table_walk
 from ringhold.node.cluster.snapshots import source as snapshot_source
+from ringhold.node.cluster.snapshots.brake import WRITERS_SHARE
 from ringhold.node.cluster.snapshots.chunks import InvalidChunk, checksum_of, snapshot_ranges
 from ringhold.node.cluster.snapshots.installation import Installation
 from ringhold.node.cluster.snapshots.live_transfer import LiveTransfer
+from ringhold.node.cluster.snapshots.precedence import Precedence
 from ringhold.node.cluster.snapshots.table_receiver import TableReceiver
 from ringhold.node.cluster.snapshots.table_walk import TableWalk
 from ringhold.node.state.datadir.disk_space import DiskSpace
@@ -48,7 +51,11 @@ async def copy_under_writes(rng):
     """Returns the number of tables."""
     source, target, installation = MemoryEngine(), MemoryEngine(), Installation(1, "n1", 0, table_engine="memory")
     tables = TableWalk(
-        tables=MemoryTables(source, rng, 0.1), may_begin=lambda: True, now=count(step=0.25).__next__, report_failure=str
+        tables=MemoryTables(source, rng, 0.1),
+        may_begin=lambda: True,
+        is_repair=lambda: True,
+        now=count(step=0.25).__next__,
+        report_failure=str,
     )
     copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     receiver = TableReceiver(MemoryTables(target, rng), lambda: None)
@@ -121,7 +128,11 @@ def test_keepalives_are_sent_until_a_silent_child_is_abandoned(monkeypatch):
     state = GroupState(configuration=initial_configuration(["a"]).encode())
     source.write(WriteBatch(dict.fromkeys([state_key(1), *KEYS], add_checksum(state.SerializeToString()))))
     tables = TableWalk(
-        tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
+        tables=MemoryTables(source, Random(0)),
+        may_begin=lambda: True,
+        is_repair=lambda: True,
+        now=lambda: now,
+        report_failure=failures.append,
     )
     copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
@@ -145,7 +156,11 @@ def test_an_unused_export_is_abandoned(monkeypatch):
     state = GroupState(configuration=initial_configuration(["a"]).encode())
     source.write(WriteBatch(dict.fromkeys([state_key(1), *KEYS], add_checksum(state.SerializeToString()))))
     tables = TableWalk(
-        tables=MemoryTables(source, Random(0)), may_begin=lambda: True, now=lambda: now, report_failure=failures.append
+        tables=MemoryTables(source, Random(0)),
+        may_begin=lambda: True,
+        is_repair=lambda: True,
+        now=lambda: now,
+        report_failure=failures.append,
     )
     copy = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables)
     copy.next_chunk()
@@ -157,6 +172,111 @@ def test_an_unused_export_is_abandoned(monkeypatch):
     assert failures == ["the transfer was interrupted or outrun for 60 s"]
     assert copy.prepare()
     assert copy.next_chunk().changes
+
+
+def chase_appends(*, late_rows, share, value=b"", is_repair=True, failure_chance=0, on_time=0):
+    """Copy 200 rows while more are appended: `share` of a chunk for each chunk, and while each export is late.
+
+    The first `on_time` exports are not late. Returns an "r" for each chunk with rows of the walk and a "t" for each
+    part of a table, or None if the transfer does not end.
+    """
+    source, numbers, exports = MemoryEngine(), count(), count()
+
+    def append(rows):
+        batch = WriteBatch({row_key(1, b"%09d" % next(numbers)): add_checksum(value) for _ in range(rows)})
+        source.write(batch)
+        return batch
+
+    class LateTables(MemoryTables):
+        def _parts(self, start, end):
+            parts = [*MemoryTables(source, self._rng, 0)._parts(start, end)]
+            yield None
+            copy.note(append(late_rows if next(exports) >= on_time else 0))
+            for part in filter(None, parts):
+                yield part
+                if self._rng.random() < failure_chance:
+                    raise TableFailed("the child process was killed")
+
+    state = GroupState(configuration=initial_configuration(["a"]).encode())
+    source.write(WriteBatch({state_key(1): add_checksum(state.SerializeToString())}))
+    append(200)
+    tables = TableWalk(
+        tables=LateTables(source, Random(0)),
+        may_begin=lambda: True,
+        is_repair=lambda: is_repair,
+        now=lambda: 0,
+        report_failure=str,
+    )
+    copy, walked, allowed = LiveTransfer(transfer_id=1, group=1, reader=source, tables=tables), "", 0
+    for _ in range(4_000):
+        position = copy.walk.position
+        while not copy.prepare():
+            pass
+        chunk = copy.next_chunk()
+        walked += "t" if chunk.table_part else "r" if copy.walk.position != position else ""
+        if chunk.is_last:
+            return walked
+        allowed += share
+        while allowed > 0:
+            allowed -= copy.note(append(1))
+    return None
+
+
+@pytest.mark.parametrize("failure_chance", [0, 0.3])
+@pytest.mark.parametrize(
+    ("late_rows", "value"), [(8, b""), (30, b""), pytest.param(3, bytes(400), id="rows larger than a chunk")]
+)
+def test_a_repair_ends_although_writers_append_more_during_exports(late_rows, value, failure_chance, monkeypatch):
+    """They get half of the chunks, as from the brake, which can't hold them while a child is late (P22)."""
+    monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 200)
+    assert chase_appends(late_rows=late_rows, share=WRITERS_SHARE, value=value, failure_chance=failure_chance)
+
+
+@pytest.mark.parametrize("value", [b"", bytes(400)], ids=["small rows", "rows larger than a chunk"])
+def test_a_repair_ends_although_rows_gain_little(value, monkeypatch):
+    """Under a low rate limit, the brake is off, and nearly every chunk only makes up for writes."""
+    monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 200)
+    assert chase_appends(late_rows=30, share=0.85, value=value)
+
+
+@pytest.mark.parametrize(("late_rows", "is_repair"), [(1, True), (8, False)])
+def test_a_repair_that_gains_and_any_move_keep_to_tables(late_rows, is_repair):
+    """Only the first chunk and the search for the next kind of row use rows."""
+    assert re.fullmatch("rt+r", chase_appends(late_rows=late_rows, share=0, is_repair=is_repair))
+
+
+@pytest.mark.parametrize("on_time", [0, 5])
+def test_a_repair_returns_to_tables_once_rows_have_made_up_for_an_export(on_time):
+    """Four chunks are appended, so twelve are owed. The export pays one to nine, and earlier ones nothing."""
+    pauses = re.findall("(?<=t)r+(?=t)", chase_appends(late_rows=16, share=0, on_time=on_time))
+    assert pauses
+    assert all(len(pause) in range(3, 12) for pause in pauses)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_repair", [True, False])
+@virtual_time
+async def test_a_source_tells_its_exports_whether_they_repair(is_repair, monkeypatch):
+    """So much is written during each export that a repair begins no second one."""
+    exports, export_parts = [], MemoryTables._parts
+    writes = WriteBatch(dict.fromkeys((row_key(1, b"~%d" % number) for number in range(200)), b"v"))
+
+    def outrun_parts(tables, start, end):
+        exports.append(start[0])
+        for node in nodes.nodes.values():
+            node.source._note_write(writes)
+        yield from export_parts(tables, start, end)
+
+    monkeypatch.setattr(MemoryTables, "_parts", outrun_parts)
+    monkeypatch.setattr(Precedence, "is_repair", lambda *_: is_repair)
+    async with groups_cluster(1) as nodes:
+        for node in nodes.nodes.values():
+            node.engine.tables = MemoryTables(node.engine, Random(0), 0)
+        for number in range(50):
+            await propose(nodes["n1"].replication, 1, set_of(b"%d" % number, b"v"), request_id=b"%d" % number)
+        nodes["n3"].replication.replica_set.mark_damaged(1, "for the test")
+        await eventually(lambda: nodes["n3"].installer.counts.completed)
+    assert (exports.count(Kind.ROW) == 1) is is_repair
 
 
 async def fail_to_append(self, content):

@@ -14,7 +14,9 @@ from support.devices import leave_free, small_disk
 from support.nodes import wait_until
 from support.table_files import ROWS, all_parts, ingest, next_part, next_table, random_rows, stored_rows
 
+from ringhold.node.cluster.snapshots.chunks import CHUNK_BYTES_MAX, CHUNK_ROWS_MAX
 from ringhold.node.cluster.snapshots.progress import HELD_S
+from ringhold.node.state.storage.checksums import add_checksum
 from ringhold.node.state.storage.engine import WriteBatch
 from ringhold.node.state.storage.keyspace import row_key
 from ringhold.node.state.storage.rocksdb.engine import FILES, RocksdbEngine
@@ -69,6 +71,18 @@ def test_tables_replace_deleted_rows(source, target):
     with closing(target.snapshot()) as view:
         assert stored_rows(view) == stored_rows(source)
     assert target.get(row_key(2, b"a")) is None
+
+
+@pytest.mark.parametrize(
+    ("sizes", "scans"),
+    [([10] * 3 * CHUNK_ROWS_MAX, 3), ([CHUNK_BYTES_MAX // 4] * 12, 3), ([100, 100, 100, MIB] * 5, 5)],
+    ids=["small rows", "medium rows", "small rows between huge ones"],
+)
+def test_a_table_reports_how_many_chunks_of_rows_it_replaces(target, sizes, scans):
+    """A repair compares that with the chunks that were written meanwhile, in which no row counts as more than one."""
+    rows = {row_key(1, b"%06d" % number): add_checksum(bytes(size)) for number, size in enumerate(sizes)}
+    target.write(WriteBatch(rows))
+    assert all_parts(target.tables.begin_export(*ROWS))[-1].scans == scans
 
 
 def test_an_empty_range_has_a_table_without_bytes(target):
