@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from support.client_core import batch_results, keys_of
 from support.command_line import CommandResult, RunCommand, command_runner
@@ -297,18 +296,17 @@ def rows(count: int) -> str:
 
 
 def wait_until_blocked(process: "subprocess.Popen[str]") -> None:
-    """Python handles a signal that arrives just before a blocking read only when that read returns."""
-    watched = psutil.Process(process.pid)
-    switches = []
+    """Python handles a signal that arrives just before a blocking read only when that read returns.
 
-    def has_slept_since_last_poll() -> bool:
-        switches.append(watched.num_ctx_switches())
-        return watched.status() == psutil.STATUS_SLEEPING and switches.count(switches[-1]) > 1
-
-    wait_until(has_slept_since_last_poll, "the import waits for input")
+    A sleeping thread may still be before its read, waiting for another to take the GIL. So this looks at the system
+    call, whose first argument must be the descriptor of stdin.
+    """
+    call = Path(f"/proc/{process.pid}/syscall")
+    wait_until(lambda: call.read_text().split()[1:2] == ["0x0"], "the import waits for input")
 
 
 @pytest.mark.long
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.usefixtures("one_leader")
 def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
     """After Ctrl-C the lines that were read are stored, and the message says which these are."""
@@ -327,6 +325,7 @@ def test_ctrl_c_stores_what_was_read(cluster: FakeCluster) -> None:
 
 
 @pytest.mark.exhaustive
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 @pytest.mark.usefixtures("one_leader")
 def test_a_second_ctrl_c_stops_immediately(cluster: FakeCluster) -> None:
     """The lines whose outcome is unknown are listed."""
