@@ -299,10 +299,11 @@ def wait_until_blocked(process: "subprocess.Popen[str]") -> None:
     """Python handles a signal that arrives just before a blocking read only when that read returns.
 
     A sleeping thread may still be before its read, waiting for another to take the GIL. So this looks at the system
-    call, whose first argument must be the descriptor of stdin.
+    call, which must be a read of stdin.
     """
     call = Path(f"/proc/{process.pid}/syscall")
-    wait_until(lambda: call.read_text().split()[1:2] == ["0x0"], "the import waits for input")
+    read = Path("/proc/thread-self/syscall").read_text().split()[0]  # the number depends on the architecture
+    wait_until(lambda: call.read_text().split()[:2] == [read, "0x0"], "the import waits for input")
 
 
 @pytest.mark.long
