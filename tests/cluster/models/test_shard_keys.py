@@ -388,11 +388,21 @@ def test_a_user_may_have_one_shard(tmp_path):
             grants = [Grant(right, orders.shard("ann").prefix) for right in (Right.READ, Right.WRITE)]
             root.admin.change_access(Role("ann", (*grants, Grant(Right.QUERY, b"orders."))))
             token = root.admin.create_user("ann", roles=["ann"])
+            root.admin.change_access(Role("shop", (Grant(Right.READ, b"orders/"), Grant(Right.QUERY, b"orders."))))
+            shop_token = root.admin.create_user("shop", roles=["shop"])
+        with Client(node.grpc, token=shop_token, timeout=60) as shop:
+            assert orders_of(shop).count_by_value("customer") == [("ann}/2", 1)]
+            assert orders_of(shop).count_matches("customer") == 1
         with Client(node.grpc, token=token, timeout=60) as client:
             orders = orders_of(client)
             orders.shard("ann").set("1", Order("ann"))
             assert keys(orders.find("customer", "ann")) == keys(orders.find("total", 0)) == [b"{ann}/1"]
             assert orders.shard("ann").count() == 1
+            for counted in (orders, orders.shard("ann")):  # like `find`, they skip the record of the other shard
+                assert counted.count_matches("total", 0) == counted.count_matches("total", filter={"total": 0}) == 1
+                assert (
+                    counted.count_by_value("total") == counted.count_by_value("total", filter={"total": 0}) == [(0, 1)]
+                )
             with pytest.raises(AccessDenied):
                 orders.shard("ann}/2").get("1")
             # Its indexes have another default, which only a user who may read all records can check against them.

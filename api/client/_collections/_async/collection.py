@@ -960,7 +960,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         query, wanted = await self._checked_query(name, value, options)
         await self._indexes.check_key_type(self._keys, options.get("timeout"))
         self._require_current_computed(name, options, wanted)
-        count = partial(self.client.count_matches, **query)
+        count = partial(self._namespace.count_matches, **query)
         if wanted.is_plain:
             return await count()
         entries = partial(selected_entries, self.client, self._indexes.named(name), query)
@@ -974,11 +974,11 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         await self._indexes.check_key_type(self._keys, options.get("timeout"))
         self._require_current_computed(name, options, wanted)
         if wanted.is_plain:
-            return await self.client.count_by_value(**query)
+            return await self._namespace.count_by_value(**query)
 
         async def count(text: str) -> Counts:
             filtered: dict[str, Any] = query | {"filter": text}
-            found = await self.client.count_by_value(**filtered)
+            found = await self._namespace.count_by_value(**filtered)
             return Counter({None if it is None else encode_index_value(it): number for it, number in found})
 
         if (counts := await counted_by_nodes(wanted, count)) is None:

@@ -955,7 +955,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
         query, wanted = self._checked_query(name, value, options)
         self._indexes.check_key_type(self._keys, options.get("timeout"))
         self._require_current_computed(name, options, wanted)
-        count = partial(self.client.count_matches, **query)
+        count = partial(self._namespace.count_matches, **query)
         if wanted.is_plain:
             return count()
         entries = partial(selected_entries, self.client, self._indexes.named(name), query)
@@ -969,11 +969,11 @@ class Collection(Generic[Model, Key, KeyInShard]):
         self._indexes.check_key_type(self._keys, options.get("timeout"))
         self._require_current_computed(name, options, wanted)
         if wanted.is_plain:
-            return self.client.count_by_value(**query)
+            return self._namespace.count_by_value(**query)
 
         def count(text: str) -> Counts:
             filtered: dict[str, Any] = query | {"filter": text}
-            found = self.client.count_by_value(**filtered)
+            found = self._namespace.count_by_value(**filtered)
             return Counter({None if it is None else encode_index_value(it): number for it, number in found})
 
         if (counts := counted_by_nodes(wanted, count)) is None:

@@ -245,15 +245,18 @@ async def _count_or_walk(
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
     """Fill the response with one page of a count. With `walk`, list the entries instead, for the client to count."""
-    selection = _within_counted_prefix(selection, request, pipeline.scatter_gather.limits)
+    restricted = _within_counted_prefix(selection, request, pipeline.scatter_gather.limits)
     response.is_within_prefix = bool(request.counted_prefix)
     if request.walk:
-        await _list_entries(pipeline, request, selection, context, response)
+        await _list_entries(pipeline, request, restricted, context, response)
         return
-    plan = selection.plan
+    plan = restricted.plan
     grouping = _grouping_of(request, plan) if request.count_by_value else TOTAL
     checksum = plan_checksum(plan, "values" if grouping.fields else "count", *plan.spec.test.key_prefixes)
-    found = await pipeline.count(selection, context, request.page_token, checksum, fields=grouping.fields)
+    # If the whole index lies under the counted prefix, as that of a collection does, leaders need not test each key.
+    tests_keys = selection.hides_keys or not selection.key_prefix.startswith(request.counted_prefix)
+    counted = restricted if tests_keys else selection
+    found = await pipeline.count(counted, context, request.page_token, checksum, fields=grouping.fields)
     describe(response, found, plan, context.topology, checksum)
     response.next_page_token = found.count_token
 
