@@ -89,7 +89,7 @@ class Reason(StrEnum):
     INDEX_NEEDED = "INDEX_NEEDED"
     """No index fits the filter, or a sort exceeds its `limit`; create an index on `fields`, or allow a scan."""
     INDEX_NOT_FOUND = "INDEX_NOT_FOUND"
-    """A lookup's `index` is not declared and has no entries; fix the name, or pass `missing_ok`."""
+    """A lookup's `index` is not declared and has no entries, or is outside the view; fix it, or pass `missing_ok`."""
     CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
     """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
     MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"

@@ -20,7 +20,7 @@ from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
 from .._core.application_warnings import warn_application
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, empty_build_text, is_understood
-from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, missing_index
+from .._core.index_names import DECLARED_FOR_S, EXPLICIT_FOR_S, UNKNOWN_FOR_S, check_index_covers, missing_index
 from .._core.wire import CheckedFilter, CheckedTuple
 from .._transport.channels import now_s
 from ..operations import Filter, Patch
@@ -164,6 +164,10 @@ class Diagnostics:
             if meant and self._sampler.has_entries(name) is False:
                 self._warn([missing_index(name, meant, "The watch waits for explicit entries").message])
 
+    def before_watch_in_view(self, name: str, view_prefix: bytes) -> None:
+        """Refuses a declared index that covers no key of the view, because the watch would stay silent."""
+        check_index_covers(name, prefixes_of(self._sampler.indexes()).get(name, b""), view_prefix)
+
     def after_result(self, result: object) -> None:
         """Checks the filter: all of its fields after an empty result, and otherwise only the negated ones."""
         if self.is_enabled:
@@ -283,28 +287,34 @@ class LookupDiagnostics(Diagnostics):
         self.after_count(result, self.pages)
 
     def after_count(self, result: object, page: Any) -> None:
-        """Checks a result. `page` is None, or says whether the index `is_declared`."""
         if not result:
-            self.check_names(is_declared=page is not None and page.is_declared)
+            self.check_names(page)
         if self.is_enabled:
             super().after_result(result)
             if not result and not self.scope.hash_tag:  # it needs all leaders
                 self._check_values()
 
-    def check_names(self, *, is_declared: bool = False) -> None:
-        """Raises InvalidRequest if the index, or one in `where`, is not declared and has no entries."""
+    def check_names(self, page: Any = None) -> None:
+        """Raises InvalidRequest if the index, or one in `where`, is missing or covers no key of the view.
+
+        A `page` of the call saves a listing: it says whether the index `is_declared`, and has its `index_prefix`.
+        """
         if self._is_missing_ok:
             return
+        view_prefix = to_bytes("prefix", self.scope.prefix or b"")
+        if is_declared := page is not None and page.is_declared:
+            check_index_covers(self._name, page.index_prefix, view_prefix)
         accepted = self.sender.check_history.index_names
         names = [*(() if is_declared else (self._name,)), *(self._options.get("where") or ())]
-        if not (names := [each for each in names if not accepted.has(each, now_s())]):
+        if not (names := [each for each in names if not accepted.has(each, now_s(), view_prefix)]):
             return
         sampler = self._sampler
         indexes = sampler.indexes()
-        declared = [name for name, each in (indexes or {}).items() if each.state is not DeclaredIndexState.DROPPING]
+        declared = prefixes_of(indexes)
         for name in names:
             if name in declared:
-                accepted.add(name, now_s() + DECLARED_FOR_S)
+                check_index_covers(name, declared[name], view_prefix)
+                accepted.add(name, now_s() + DECLARED_FOR_S, declared[name])
             elif indexes is None or (has_entries := sampler.has_entries(name)) is None:
                 accepted.add(name, now_s() + UNKNOWN_FOR_S)  # the call has an answer, and may not need all partitions
             elif has_entries:
@@ -334,6 +344,11 @@ class LookupDiagnostics(Diagnostics):
             return
         if (indexes := sampler.indexes()) is not None and (entries := sampler.entries(self._name)):
             self._warn(index_value_mistakes(self._name, indexes.get(self._name), kinds, entries))
+
+
+def prefixes_of(indexes: Mapping[str, DeclaredIndex] | None) -> dict[str, bytes]:
+    """The key prefix of each listed index that is not being dropped."""
+    return {name: it.prefix for name, it in (indexes or {}).items() if it.state is not DeclaredIndexState.DROPPING}
 
 
 def diagnostics_of(owner: HasSender, criteria: "Criteria", timeout: Duration | None) -> Diagnostics:

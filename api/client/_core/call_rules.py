@@ -68,11 +68,15 @@ def ends_in_word(prefix: bytes) -> bool:
     return category(last)[0] in "LNM"
 
 
-def check_no_wildcard(prefix: object) -> None:
-    """Refuses a str that ends in a wildcard. An index would miss all records, and a deletion would leave them."""
+def check_no_wildcard(prefix: object, literally: str = "") -> None:
+    """Refuses a str that ends in a wildcard. An index would miss all records, and a deletion would leave them.
+
+    `literally` says how to mean such a prefix in an interface other than Python and the commands.
+    """
     if isinstance(prefix, str) and prefix.endswith(WILDCARD_ENDS):
         message = f"the prefix {prefix!r} is not a pattern: omit the wildcard"
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, worded(python=f"{message}. {_AS_BYTES}", command=message))
+        advice = f"If you mean it literally, {literally}" if literally else _AS_BYTES
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, worded(python=f"{message}. {advice}", command=message))
 
 
 def check_index_prefix(prefix: object, view: bytes = b"") -> None:

@@ -58,7 +58,7 @@ def merge_partial_results(query: AnyPageRequest, results: Sequence[Any]) -> Merg
         response.join_offer = max([each.join_offer for each in results])
     if is_of_index:
         response.is_compound = first.is_compound
-        response.is_declared = first.is_declared
+        response.is_declared, response.index_prefix = first.is_declared, first.index_prefix
 
     if isinstance(query, QueryRequest):
         return _merge_query_results(query, results, answers, min(page_sizes), response)

@@ -140,6 +140,7 @@ class Pages:
         self.examined = 0
         self.is_compound = False
         self.is_declared = False
+        self.index_prefix = b""
         self._fetched = 0  # the items that `accept` has returned
 
     def __str__(self) -> str:
@@ -205,7 +206,8 @@ class Pages:
         self._fetched += len(items)
         self.examined += page.examined
         if isinstance(page, kv_pb2.GetByIndexResponse):
-            self.is_compound, self.is_declared = page.is_compound, page.is_declared
+            self.is_compound = page.is_compound
+            self.is_declared, self.index_prefix = page.is_declared, page.index_prefix
         if page.stale:
             self.stale = True
             behind_ms = wire.behind_ms_of(page)

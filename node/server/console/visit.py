@@ -14,15 +14,13 @@ from ringhold.api.views.errors import UsageError
 from ringhold.ring.access import Permissions, Right
 
 from ...base.runtime.clock import wall_clock_ms
-from ..methods import METHODS
 from ..rest.api import CONSOLE_PREFIX
-from ..rest.call import RestCall
+from ..rest.call import METHOD_BY_REQUEST, RestCall
 from ..rest.problems import malformed
 from .context import ConsoleContext
 from .sessions import session_in
 from .value_display import key_in_form
 
-METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
 SECTIONS: Final = (
     ("", "Overview", "cluster.view"),
     ("ring", "Ring", "cluster.view"),
@@ -98,8 +96,7 @@ class Visit:
 
     async def run(self, request: Message) -> Any:
         """The response of the method that takes this request. Raises RingholdError."""
-        self.call.admit(METHOD_BY_REQUEST[type(request)])
-        return await self.call.run(request)
+        return await self.call.run_other(request)
 
     def text(self, name: str) -> str:
         return self.fields.get(name, "")

@@ -21,11 +21,13 @@ from ..access.caller import PROXY_HEADERS, Caller, peer_address
 from ..admission.lane_change import check_caller_present
 from ..admission.unread_answers import SMALL_ANSWER_BYTES_MAX
 from ..dispatcher import Dispatcher, Release
-from ..methods import KV, Method
+from ..methods import KV, METHODS, Method
 from .models import AnswerModel
 from .problems import malformed
 
 JSON_TYPE: Final = "application/json"
+
+METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
 
 PRESENCE_INTERVAL_S = 0.1
 """How often a query checks that its client is still connected."""
@@ -107,6 +109,11 @@ class RestCall:
         if (size := response.ByteSize()) > SMALL_ANSWER_BYTES_MAX:
             self.held = self._dispatcher.hold(size, self.caller)
         return response
+
+    async def run_other(self, request: Message) -> Any:
+        """Like `run`, for whichever method takes this request. That method's permissions apply."""
+        self.admit(METHOD_BY_REQUEST[type(request)])
+        return await self.run(request)
 
     async def watch(self, request: WatchRequest, write: Callable[[WatchResponse], Awaitable[None]]) -> None:
         """Pass each response of one watch to `write`. Raises RingholdError."""

@@ -9,7 +9,7 @@ from msgspec import Meta, Raw, field
 
 from ringhold.api.client._core.declared_indexes import declared_index_of, empty_build_text, outdated_text
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.core.language.documents.json_forms import json_bytes, parse_bytes
+from ringhold.core.language.documents.json_forms import json_bytes
 from ringhold.core.language.filters.parsing import invalid_filter
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, SIGNED_RULES
 
@@ -18,7 +18,7 @@ from . import models
 from .call import RestCall, Route
 from .parameters import Parameters
 from .queries import IndexName
-from .values import decode_json, index_name
+from .values import decode_json, index_name, literal_prefix
 
 STATE_NAMES: Final = {
     number: name.removeprefix("INDEX_STATE_") for name, number in indexes_pb2.IndexState.items() if number
@@ -160,7 +160,7 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
     body = decode_json(call.body, DefinitionJson, "the body")
     wanted = indexes_pb2.IndexDefinition(
         name=index_name(given.name),
-        prefix=parse_bytes(body.prefix),
+        prefix=literal_prefix(body.prefix),
         fields=body.fields,
         unique=body.unique,
         rules=None if body.rules is None else int(body.rules),
@@ -195,7 +195,7 @@ async def rebuild_index(call: RestCall, given: DefinitionParameters) -> Declared
     body = decode_json(call.body or b"{}", RebuildJson, "the body")
     request = indexes_pb2.RebuildIndexRequest(
         name=index_name(given.name),
-        prefix=None if body.prefix is None else parse_bytes(body.prefix),
+        prefix=None if body.prefix is None else literal_prefix(body.prefix),
         fields=body.fields,
     )
     if body.unique is not None:

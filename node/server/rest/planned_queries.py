@@ -20,7 +20,7 @@ from .parameters import Parameters
 from .problems import malformed
 from .queries import CountJson, ExplanationJson, Limit, count_pages, explanation_json
 from .records import JsonObject
-from .values import consistency_of, raw_bytes
+from .values import consistency_of, literal_prefix, raw_bytes
 
 
 class PlannedParameters(CriteriaParameters, kw_only=True):
@@ -182,6 +182,7 @@ async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJ
     """
     body = await json_body(call, DeleteByCriteriaJson)
     request = queries_pb2.DeleteByCriteriaRequest(criteria=criteria_of_body(body))
+    request.criteria.prefix = literal_prefix(body.prefix)
     if selects_all_records(request.criteria):
         raise whole_cluster_refusal("send DELETE /v1/range?all=true")
     if body.page_token is not None:

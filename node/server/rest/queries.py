@@ -1,15 +1,18 @@
 """The routes that select records by their keys or by an index, in pages."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, Final, TypeAlias
 
 from google.protobuf.message import Message
 from msgspec import UNSET, Meta, UnsetType, field
 
-from ringhold.api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.client._core.call_rules import check_no_wildcard
+from ringhold.api.client._core.index_names import missing_index
+from ringhold.api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, RingholdError, error_for
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.core.language.documents.json_forms import (
     found_value_json,
     index_value_json,
@@ -30,6 +33,9 @@ from . import models
 from .call import RestCall, Route
 from .parameters import Parameters, Stale, ValueType
 from .values import Fields, consistency_of, decode_json, index_name, json_value, only_one, parameter_value, raw_bytes
+
+NAME_CHECK_S = 2.0
+"""The timeout of a request that checks an index name. It waits for partitions that the lookup may not need."""
 
 IndexName: TypeAlias = Annotated[str, Meta(min_length=1, description="The name of the index, percent-encoded.")]
 PageToken: TypeAlias = Annotated[models.Token, Meta(description="`next_page_token` of the previous response.")]
@@ -125,7 +131,10 @@ async def pages(call: RestCall, request: Any) -> AsyncIterator[Any]:
 
 
 async def count_pages(call: RestCall, request: Message) -> CountJson:
-    counted = [page async for page in pages(call, request)]
+    return count_json([page async for page in pages(call, request)])
+
+
+def count_json(counted: Sequence[Any]) -> CountJson:
     token = token_text(counted[-1].next_page_token) or None
     oldest = max(counted, key=lambda page: (not page.HasField("behind_ms"), page.behind_ms))
     count, inexact = sum(page.count for page in counted), any(map(is_inexact, counted))
@@ -199,6 +208,7 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
     selects_all = not (given.prefix or given.start or given.after or given.end is not None)
     if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
         raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
+    check_no_wildcard(given.prefix, "select its keys with from and to")
     request = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given))
     return await delete_pages(call, with_filter(request, given))
 
@@ -256,6 +266,7 @@ class SelectionParameters(RangeParameters, kw_only=True):
     hash_tag: (
         Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
     ) = None
+    missing_ok: Annotated[bool, Meta(description="Accept an index that is not declared and has no entries.")] = False
 
 
 class MatchParameters(SelectionParameters, kw_only=True):
@@ -326,6 +337,40 @@ def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
     return with_filter(request, given)
 
 
+async def check_index_names(
+    call: RestCall, query: kv_pb2.GetByIndexRequest, *, is_declared: bool = False, advice: str = ""
+) -> None:
+    """Raise InvalidRequest if an empty result is due to an index that is not declared and has no entries.
+
+    `is_declared` is what the result says of its own index. The result stands if the check gets no answer.
+    """
+    call.timeout_s = min(NAME_CHECK_S, call.timeout_s / 4)
+    names = [*(() if is_declared else (query.index,)), *(each.index for each in query.where)]
+    with suppress(*TRANSIENT_ERRORS):
+        for name in dict.fromkeys(names):
+            any_entry = kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, consistency=query.consistency)
+            page = await call.run_other(any_entry)
+            if not (page.is_declared or page.matches or page.next_page_token):
+                remedy = f"A lookup or a condition names an index, not a field{advice}"
+                raise missing_index(name, await declared_names(call) - {name}, remedy)
+
+
+async def declared_names(call: RestCall) -> set[str]:
+    """The names that an error may suggest. It has none to suggest if the listing fails."""
+    with suppress(RingholdError):
+        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
+        return {each.definition.name for each in listing.indexes}
+    return set()
+
+
+async def check_empty_result(
+    call: RestCall, given: SelectionParameters, query: kv_pb2.GetByIndexRequest, *, is_declared: bool = False
+) -> None:
+    if not (given.missing_ok or given.page_token):
+        advice = ". For explicit entries that may not exist yet, pass missing_ok=true"
+        await check_index_names(call, query, is_declared=is_declared, advice=advice)
+
+
 class ValueCountJson(models.AnswerModel, kw_only=True):
     """The number of matches with a value."""
 
@@ -354,6 +399,8 @@ async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJ
             sums[found] = sums.get(found, 0) + each.count
         if len(sums) >= call.limits.page_items_max:
             break
+    if not (sums or page.next_page_token):
+        await check_empty_result(call, given, request, is_declared=page.is_declared)
     counts = [
         ValueCountJson(value=found_value_json(value) if is_set else None, count=count)
         for (is_set, value), count in sorted(sums.items())
@@ -365,7 +412,10 @@ async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
     """Count the matches in an index."""
     request = query_of(given)
     request.count_only = True
-    return await count_pages(call, request)
+    counted = [page async for page in pages(call, request)]
+    if not ((result := count_json(counted)).count or result.next_page_token):
+        await check_empty_result(call, given, request, is_declared=counted[-1].is_declared)
+    return result
 
 
 class DeleteMatchesParameters(SelectionParameters, kw_only=True):
@@ -385,7 +435,9 @@ async def delete_matches(call: RestCall, given: DeleteMatchesParameters) -> Coun
         query=query, page_token=query.page_token, whole_index=given.all, dry_run=given.dry_run
     )
     request.query.ClearField("page_token")
-    return await delete_pages(call, request)
+    if not ((result := await delete_pages(call, request)).count or result.next_page_token):
+        await check_empty_result(call, given, query)
+    return result
 
 
 class QueryParameters(MatchParameters, kw_only=True):
@@ -468,6 +520,8 @@ async def find(call: RestCall, given: QueryParameters) -> MatchesJson:
         request.explain = given.explain
         require_select(request)
     page = await call.run(request)
+    if not (page.matches or page.next_page_token or page.missing_partitions):
+        await check_empty_result(call, given, request, is_declared=page.is_declared)
     explanation = explanation_json(page.explanation) if given.explain else UNSET
     matches = await models.in_slices(partial(match_json, is_compound=page.is_compound), page.matches)
     return MatchesJson(matches=matches, examined=page.examined, explanation=explanation, **page_fields(page))

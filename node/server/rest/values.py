@@ -7,13 +7,14 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
+from ringhold.api.client._core.call_rules import check_no_wildcard
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.documents.json_forms import TypeName, parse_bytes, parse_index_value
 from ringhold.core.language.indexes.index_values import IndexValue
 
-from .models import WrittenIndexValue
+from .models import Bytes, WrittenIndexValue
 from .problems import malformed
 
 Model = TypeVar("Model")
@@ -30,6 +31,12 @@ TYPED_CHARACTERS_MAX = 4_100
 BYTES_FIELD = re.compile(r"`(\$\S*\.(key|value|prefix|hash_tag))(\[\.\.\.\])?`$")
 INDEX_VALUE_FIELD = re.compile(r"`(\$\S*\.(?:indexes\[\.\.\.\]|eq|from|to))(\[\S+\])?`$")
 """The end of msgspec's message about a field with one of these types, or about a part of that field."""
+
+
+def literal_prefix(prefix: Bytes) -> bytes:
+    """The prefix of an index or a deletion in a body. Raises InvalidRequest if it is text that ends in a wildcard."""
+    check_no_wildcard(prefix, 'send it as {"base64": "…"}')
+    return parse_bytes(prefix)
 
 
 def raw_bytes(text: str) -> bytes:

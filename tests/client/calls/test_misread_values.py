@@ -151,6 +151,35 @@ async def test_a_missing_index_is_an_error_and_an_empty_one_is_not():
 
 @pytest.mark.long
 @virtual_time
+async def test_a_view_refuses_an_index_that_covers_none_of_its_keys():
+    """An index on a wider prefix, or on a part of the view, gives an empty result."""
+    async with client_of() as client:
+        first, second = (client.namespace(each).with_codec("json") for each in ("t/1/", "t/2/"))
+
+        async def find(*arguments, **options):
+            return [each async for each in second.find(*arguments, **options)]
+
+        await first.create_index("foreign", fields=["mail"])
+        await second.create_index("part", prefix="user/", fields=["mail"])
+        await client.create_index("wider", prefix="t/", fields=["mail"])
+        for view in first, second:
+            await view.set("1", {"mail": "a"})
+        for lookup in find, second.count_matches, second.count_by_value, second.delete_matches:
+            assert not await first.count_matches("wider", "b", where={"foreign": "b"})
+            assert not await lookup("part", "a", where={"wider": "a"})
+            assert not await lookup("wider", "b", where={"part": "b"})
+            assert not await lookup("foreign", "b", missing_ok=True)
+            for name, value, where in ("foreign", "a", None), ("foreign", "b", None), ("wider", "a", {"foreign": "a"}):
+                with pytest.raises(InvalidRequest, match="'foreign' is on 't/1/', so it has no record of 't/2/'"):
+                    await lookup(name, start=value, where=where)
+        with pytest.raises(InvalidRequest, match="'foreign' is on 't/1/'"):
+            await second.watch(index=("foreign", "a"))
+        for name in "part", "wider", "explicit":
+            (await second.watch(index=(name, "a"))).close()
+
+
+@pytest.mark.long
+@virtual_time
 async def test_a_deletion_of_the_last_explicit_entries_can_be_repeated():
     """The client itself repeats it if the response is lost."""
     async with client_of() as client:

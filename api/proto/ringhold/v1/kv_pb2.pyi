@@ -475,7 +475,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "is_declared", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "inexact", "join_offer")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "is_declared", "index_prefix", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "inexact", "join_offer")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -488,6 +488,7 @@ class GetByIndexResponse(_message.Message):
     EXPLANATION_FIELD_NUMBER: _ClassVar[int]
     IS_COMPOUND_FIELD_NUMBER: _ClassVar[int]
     IS_DECLARED_FIELD_NUMBER: _ClassVar[int]
+    INDEX_PREFIX_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
     OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
@@ -508,6 +509,7 @@ class GetByIndexResponse(_message.Message):
     explanation: QueryExplanation
     is_compound: bool
     is_declared: bool
+    index_prefix: bytes
     stored: StoredMatches
     offers_shares: bool
     share: PageShare
@@ -516,7 +518,7 @@ class GetByIndexResponse(_message.Message):
     is_within_prefix: bool
     inexact: bool
     join_offer: bytes
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., is_declared: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., is_declared: bool = ..., index_prefix: _Optional[bytes] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
     __slots__ = ("name", "fields", "paths", "descending")

@@ -97,7 +97,9 @@ async def index_page(
     Raises InvalidRequest, and as `Pipeline`.
     """
     # Select.
-    response = kv_pb2.GetByIndexResponse(is_declared=plan.definition is not None)
+    response = kv_pb2.GetByIndexResponse()
+    if plan.definition is not None:
+        response.is_declared, response.index_prefix = True, plan.definition.prefix
     selection = _selection_of(request, plan, topology, user)
     plan = selection.plan
     if selection.claim_names and request.stored_format:

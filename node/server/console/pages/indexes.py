@@ -6,13 +6,13 @@ from typing import Final
 
 from aiohttp import web
 
+from ringhold.api.client._core.call_rules import check_no_wildcard
 from ringhold.api.client._core.declared_indexes import (
     create_request,
     declared_index_of,
     empty_build_text,
     outdated_text,
 )
-from ringhold.api.client._core.index_names import missing_index
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import Reason
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -25,6 +25,7 @@ from ringhold.core.language.indexes.index_values import IndexValue, UntypedText
 from ringhold.core.language.indexes.selections import require_select
 
 from ...rest.problems import malformed
+from ...rest.queries import check_index_names
 from ...rest.values import typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page
 from .tables import ROWS_MAX, query_fields_of, table_of
@@ -87,15 +88,6 @@ def query_in_form(visit: Visit) -> kv_pb2.GetByIndexRequest:
     return query
 
 
-async def check_index_names(visit: Visit, query: kv_pb2.GetByIndexRequest, declared: Sequence[str]) -> None:
-    """Raise InvalidRequest if an empty result is due to an index that is not declared and has no entries."""
-    for name in (query.index, *(each.index for each in query.where)):
-        if name not in declared:
-            entries = await visit.run(kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, allow_partial=True))
-            if not (entries.matches or entries.next_page_token or entries.missing_partitions):
-                raise missing_index(name, declared, "A lookup or a condition names an index, not a field")
-
-
 async def find(visit: Visit) -> RenderedPage:
     declared = await declared_indexes(visit)
     fields = next((each.definition.fields for each in declared if each.definition.name == visit.text("index")), ())
@@ -107,7 +99,7 @@ async def find(visit: Visit) -> RenderedPage:
         with visit.showing_errors():
             answer = await visit.run(query := query_in_form(visit))
             if not (answer.matches or answer.next_page_token or query.page_token):
-                await check_index_names(visit, query, [each.definition.name for each in declared])
+                await check_index_names(visit.call, query, is_declared=answer.is_declared)
             table = await table_of(visit, ((match.key, match.record) for match in answer.matches))
             return page("query", **form, answer=answer, table=table, next_page=token_text(answer.next_page_token))
     return page("query", **form, answer=None)
@@ -126,6 +118,7 @@ async def list_indexes(visit: Visit) -> RenderedPage:
 async def create_index(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         fields = split_field_list(visit.text("fields"), FIELDS_MAX)
+        check_no_wildcard(visit.text("prefix"), "put it in double quotes")
         unique = bool(visit.text("unique"))
         matching = visit.text("filter").strip() or None
         await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields, unique, filter=matching))

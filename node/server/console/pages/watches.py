@@ -7,9 +7,10 @@ from aiohttp import web
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
+from ...rest.call import METHOD_BY_REQUEST
 from ...rest.events import KINDS, STREAM_HEADERS, WatchParameters, problem_event, send_events
 from ..value_display import SUMMARY_CHARACTERS_MAX, key_text, summary
-from ..visit import METHOD_BY_REQUEST, PageRoute, RenderedPage, Visit, link, page
+from ..visit import PageRoute, RenderedPage, Visit, link, page
 
 TURN = "1s"
 """How long a stream lasts if its browser has too many watches to keep a connection for each."""

@@ -56,6 +56,30 @@ async def test_a_record_is_stored_read_and_deleted(node: RestNode) -> None:
     assert (await node.ask("GET /v1/kv/k")).problem == (404, "KEY_NOT_FOUND")
 
 
+async def test_a_missing_index_is_an_error_and_an_empty_result_is_not(node: RestNode) -> None:
+    await store_people(node)
+    for route in "GET /v1/index", "GET /v1/count", "GET /v1/values", "DELETE /v1/matches":
+        for missing in "town?prefix=x", 'city?prefix=P&where=[{"index":"town","eq":"x"}]':
+            assert (await node.ask(f"{route}/{missing}")).problem == (422, "INDEX_NOT_FOUND")
+            assert (await node.ask(f"{route}/{missing}&missing_ok=true")).status == 200
+        assert (await node.ask(f'{route}/city?prefix=x&where=[{{"index":"age","eq":"x"}}]')).status == 200
+
+
+async def test_the_prefix_of_an_index_or_a_deletion_is_no_pattern(node: RestNode) -> None:
+    """The advice of each refusal works."""
+    deletion = {"filter": {}, "allow_scan": True}
+    for line, body in (
+        ("PUT /v1/definitions/i", {"fields": ["a"]}),
+        ("POST /v1/rebuilds/i", {}),
+        ("POST /v1/query-delete", deletion),
+    ):
+        assert (await node.ask(line, {**body, "prefix": "a/*"})).problem == (422, "ARGUMENT_INVALID")
+    assert (await node.ask("POST /v1/query-delete", {**deletion, "prefix": {"base64": "YS8q"}})).status == 200
+    await node.ask("PUT /v1/kv/a/*", b"")
+    assert (await node.ask("DELETE /v1/range?prefix=a/*")).problem == (422, "ARGUMENT_INVALID")
+    assert (await node.ask("DELETE /v1/range?from=a/*&to=a/%2B")).json["count"] == 1
+
+
 async def test_a_key_is_the_bytes_of_its_path(node: RestNode) -> None:
     """Nothing in a path is normalised, and the longest key fits when all of its bytes are escaped."""
     paths = {"a//b/": b"a//b/", "..": b"..", "a/../b": b"a/../b", "a+b%20%25": b"a+b %", "%2541": b"%41", "/": b"/"}
@@ -95,7 +119,7 @@ async def test_counters_ttls_and_stale_reads(node: RestNode) -> None:
         await node.ask("POST /v1/touch/n", None, [f"Ringhold-TTL: {ttl}"])
         assert ("Ringhold-TTL" in (await node.ask("GET /v1/kv/n")).headers) == expires
     assert "Ringhold-Behind" in (await node.ask("GET /v1/kv/n?stale=true")).headers
-    for url in ("kv/n?output=json&", "scan?", "count?", "index/i?", "count/i?"):
+    for url in ("kv/n?output=json&", "scan?", "count?", "index/i?missing_ok=true&", "count/i?missing_ok=true&"):
         assert {"stale", "behind_ms"} <= (await node.ask(f"GET /v1/{url}stale=true")).json.keys()
 
 

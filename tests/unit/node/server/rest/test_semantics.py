@@ -55,7 +55,7 @@ async def test_head_is_get_without_a_body(node):
         for route in ROUTES:
             if route.method == "GET":
                 client.send(f"HEAD {route.path.format(key='k', name='i')}")
-                is_refused = route.rpc in ("ListDefinitions", "ListQuotas", "Query")  # at level 1, or without an index
+                is_refused = route.rpc in ("ListDefinitions", "ListQuotas", "Query", "GetByIndex")  # level 1, no index
                 expected = (await node.ask(f"GET {route.path}")).status if is_refused else 200
                 assert (await client.answer(has_body=False)).status == expected, route.path
         client.send("GET /v1/kv/k")
