@@ -29,6 +29,7 @@ from .harness.rounds import Pace
 from .harness.tables import rounded, table
 from .jobs import backups
 from .jobs.wide import stage as wide
+from .queries import stage as queries
 from .stress import memory, overload
 from .systems.names import ENGINES, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
 from .versus import gateway, lookups, request_ids, scaling
@@ -273,6 +274,11 @@ def wide_stage(_: Machine) -> str:
     return wide.gap_table(wide.measure(wide.JOBS, wide.SYSTEMS, wide.SIZE, RESULTS), wide.SIZE)
 
 
+def queries_stage(_: Machine) -> str:
+    larger, _smaller, ratios = queries.tables(queries.Options(), RESULTS)
+    return f"{larger}\n\n{ratios}"
+
+
 def overload_stage(_: Machine) -> str:
     runs = overload.run([*OVERLOAD_ROWS.values()] * PLAN.pace.rounds, OVERLOAD_S)
     return overload_table({title: runs[at :: len(OVERLOAD_ROWS)] for at, title in enumerate(OVERLOAD_ROWS)})
@@ -293,6 +299,7 @@ STAGES = {
     "lookups": Stage(lookups_stage, WITH_PEERS),
     "transactions": Stage(transactions_stage, WITH_PEERS),
     "wide": Stage(wide_stage, WITH_PEERS),
+    "queries": Stage(queries_stage, (*PROGRAMS[MONGODB], *PROGRAMS[POSTGRESQL])),
     "scaling": Stage(scaling_stage, ("rocksdict", "ghz")),
     "partitions": Stage(partitions_stage),
     "failover": Stage(failover_stage),
