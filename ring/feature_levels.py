@@ -15,3 +15,8 @@ PURGE_LEVEL = 9
 """Every node answers the requests of a purge, and replicas apply its command."""
 ASSUMED_INDEXES_LEVEL = 9
 """Every node refuses a query whose filter assumes an index that has been dropped."""
+
+# Level 10
+
+BORROWED_READINGS_LEVEL = 10
+"""Every gateway can continue a call whose filter reads numbers and zones as an index declares them."""

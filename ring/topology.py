@@ -19,7 +19,7 @@ from .hashing import check_partition_count
 from .node import NodeDescriptor
 
 SYSTEM_GROUP = 0
-FEATURE_LEVEL = 9
+FEATURE_LEVEL = 10
 """The highest feature level that this release supports. feature_levels.py says what it enables."""
 FEATURE_LEVEL_MIN = 8
 """The lowest level of the nodes that this release runs beside. A node uses its features whatever the topology says."""

@@ -240,8 +240,8 @@ def test_a_pinned_level_raises_the_format_for_good(folder: DataDirectory) -> Non
     document = json.loads(path.read_text())
     assert document["format"] == 3
     assert folder.pin_level(8).format == 9
-    path.write_text(json.dumps(document | {"format": 11}))
-    with pytest.raises(DataDirectoryError, match=r"has storage format 11.*Start it with the newer release"):
+    path.write_text(json.dumps(document | {"format": 12}))
+    with pytest.raises(DataDirectoryError, match=r"has storage format 12.*Start it with the newer release"):
         folder.identity()
 
 
