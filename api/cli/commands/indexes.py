@@ -36,7 +36,7 @@ index = app.group(
     "create",
     "ringhold index create by_city --prefix user/ --field address.city",
     "ringhold index create by_customer --prefix order/ --field customer --field created:datetime --wait",
-    "ringhold index create by_email --prefix user/ --field email --unique --wait",
+    "ringhold index create by_email --prefix user/ --field email --unique",
     "ringhold index create next --prefix job/ --field state --field -priority --field due:datetime",
     """ringhold index create by_login --field login:caseless --unique --filter '{"deleted": false}'""",
 )
@@ -58,16 +58,19 @@ def create_index(
     ] = "",
     unique: Annotated[bool, option("--unique", "Refuse a write that would give two records the same value.")] = False,
     filter: Annotated[str | None, option("--filter JSON", "Index only the records that match this filter.")] = None,
-    wait: Annotated[bool, option("--wait", "Return when the existing records are indexed.")] = False,
+    wait: Annotated[
+        bool | None, option("--wait/--no-wait", "Return when the existing records are indexed. Default: if unique.")
+    ] = None,
 ) -> None:
-    """Declare an index, and build it in the background.
+    """Declare an index, and build it online.
 
     Every write maintains the index from now on. Repeating the command changes nothing, except that a failed build
     starts again.
 
-    The command warns if the first 50 records under the prefix lack a field. With `--wait`, the exit code is 1 if the
-    build fails, and Ctrl-C stops only the waiting.
+    The command warns if the first 50 records under the prefix lack a field. It waits for the build of a unique index,
+    and with `--wait` for any. The exit code is then 1 if the build fails, and Ctrl-C stops only the waiting.
     """
+    wait = unique if wait is None else wait
     with options.connect() as client:
         created = client.create_index(
             name, prefix=as_bytes(prefix), fields=fields, unique=unique, filter=filter, wait=False
@@ -122,13 +125,15 @@ def rebuild_index(
     ] = None,
     unique: Annotated[bool | None, option("--unique/--no-unique", "Add or remove the unique constraint.")] = None,
     filter: Annotated[str | None, option("--filter JSON", "Index the records that match this; {} for all.")] = None,
-    wait: Annotated[bool, option("--wait", "Return when queries use the new index.")] = False,
+    wait: Annotated[
+        bool | None, option("--wait/--no-wait", "Return when queries use the new index. Default: if it is unique.")
+    ] = None,
     cancel: Annotated[bool, option("--cancel", "Cancel a running or failed rebuild.")] = False,
 ) -> None:
     """Rebuild an index online, then switch queries to the new one.
 
     The new index uses the latest rules, and keeps each part of the definition that no option changes. If the build
-    fails, the old index stays in use, and `--wait` exits with 1.
+    fails, the old index stays in use, and a command that waits exits with 1.
     """
     if cancel and (fields or prefix is not None or unique is not None or filter is not None or wait):
         raise UsageError("--cancel takes none of --field, --prefix, --unique, --filter and --wait")
@@ -145,6 +150,7 @@ def rebuild_index(
         )
         if fields:
             note_unknown_fields(client, begun.successor or begun)
+        wait = (begun.successor or begun).unique if wait is None else wait
         ended = wait_for_switch(client, begun) if wait else begun
     note_empty_build(ended.successor or ended)
     options.show(rebuilt_view(ended))

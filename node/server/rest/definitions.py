@@ -3,11 +3,23 @@
 They share no path with the queries of an index, or with the deletion of its matches.
 """
 
+import asyncio
+from collections.abc import Callable
 from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta, Raw, field
 
-from ringhold.api.client._core.declared_indexes import declared_index_of, empty_build_text, outdated_text
+from ringhold.api.client._core.declared_indexes import (
+    MAY_BE_BUILDING,
+    DeclaredIndex,
+    declared_index_of,
+    empty_build_text,
+    not_built,
+    outdated_text,
+    rebuilt_index,
+    running_successor,
+)
+from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.core.language.documents.json_forms import json_bytes
 from ringhold.core.language.filters.parsing import invalid_filter
@@ -19,6 +31,10 @@ from .call import RestCall, Route
 from .parameters import Parameters
 from .queries import IndexName
 from .values import decode_json, index_name, literal_prefix
+
+POLL_S = 0.1
+POLL_S_MAX = 1.0
+"""The pauses of a request that waits for a build. They grow, because each listing asks all partitions."""
 
 STATE_NAMES: Final = {
     number: name.removeprefix("INDEX_STATE_") for name, number in indexes_pb2.IndexState.items() if number
@@ -35,6 +51,12 @@ Rules: TypeAlias = (
 
 class DefinitionParameters(Parameters, kw_only=True):
     name: IndexName
+
+
+class BuildParameters(DefinitionParameters, kw_only=True):
+    wait: (
+        Annotated[bool, Meta(description="Answer when the build has ended. Default: if the index is unique.")] | None
+    ) = None
 
 
 class DefinitionJson(models.RequestModel, kw_only=True):
@@ -151,12 +173,32 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
     )
 
 
-async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
+async def after_build(
+    call: RestCall, index: indexes_pb2.DeclaredIndex, is_running: Callable[[DeclaredIndex], object], deadline: float
+) -> indexes_pb2.DeclaredIndex:
+    """The index once its build has ended, well or not. Raises Conflict if it is gone, or shortly before `deadline`."""
+    name, now, pause_s = index.definition.name, asyncio.get_running_loop().time, POLL_S
+    while is_running(declared_index_of(index)):
+        if now() + pause_s + POLL_S_MAX > deadline:
+            advice = "repeat the request to wait longer, or add wait=false and poll GET /v1/definitions"
+            raise error_for(Reason.INDEX_NOT_READY, f"the build of index {name!r} continues: {advice}", {"index": name})
+        await asyncio.sleep(pause_s)
+        pause_s, call.timeout_s = min(1.5 * pause_s, POLL_S_MAX), deadline - now()
+        listing = await call.run_other(indexes_pb2.ListDefinitionsRequest(name=name, reads_filters=True))
+        if not (found := [each for each in listing.indexes if each.definition.name == name]):
+            raise not_built(name, None)
+        index = found[0]
+    return index
+
+
+async def create_index(call: RestCall, given: BuildParameters) -> DeclaredIndexJson:
     """Declare an index.
 
-    Existing records are indexed in the background: poll `GET /v1/definitions` until the `state` is `READY` or `FAILED`.
-    Repeating the request changes nothing, except that a failed build starts again.
+    A request that waits fails with `INDEX_NOT_READY` if the build fails or outlasts the timeout. Otherwise, poll
+    `GET /v1/definitions` until the `state` is `READY` or `FAILED`. Repeating the request changes nothing, except that a
+    failed build starts again.
     """
+    deadline = asyncio.get_running_loop().time() + call.timeout_s
     body = decode_json(call.body, DefinitionJson, "the body")
     wanted = indexes_pb2.IndexDefinition(
         name=index_name(given.name),
@@ -169,7 +211,12 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
     if body.filter:
         wanted.filter = filter_in(body.filter)
         request = indexes_pb2.CreateIndexRequest(partial_definition=wanted)
-    return declared_index_json((await call.run(request)).index)
+    index = (await call.run(request)).index
+    if body.unique if given.wait is None else given.wait:
+        index = await after_build(call, index, lambda it: it.state in MAY_BE_BUILDING, deadline)
+        if index.state != indexes_pb2.INDEX_STATE_READY:
+            raise not_built(wanted.name, declared_index_of(index))
+    return declared_index_json(index)
 
 
 async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexesJson:
@@ -187,11 +234,13 @@ async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedInde
     return DroppedIndexJson(name=name, existed=(await call.run(indexes_pb2.DropIndexRequest(name=name))).existed)
 
 
-async def rebuild_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
+async def rebuild_index(call: RestCall, given: BuildParameters) -> DeclaredIndexJson:
     """Rebuild a declared index, optionally with a new definition.
 
     A successor is built in the background with the latest rules. Queries use the old index until it is complete.
+    A request that waits fails with `INDEX_NOT_READY` if the build fails or outlasts the timeout.
     """
+    deadline = asyncio.get_running_loop().time() + call.timeout_s
     body = decode_json(call.body or b"{}", RebuildJson, "the body")
     request = indexes_pb2.RebuildIndexRequest(
         name=index_name(given.name),
@@ -202,7 +251,12 @@ async def rebuild_index(call: RestCall, given: DefinitionParameters) -> Declared
         request.unique = body.unique
     if body.filter:
         request.filter = filter_in(body.filter)
-    return declared_index_json((await call.run(request)).index)
+    index = (await call.run(request)).index
+    wanted = declared_index_of(index.successor if index.HasField("successor") else index)
+    if wanted.unique if given.wait is None else given.wait:
+        index = await after_build(call, index, lambda it: running_successor(it, wanted.id), deadline)
+        rebuilt_index(wanted, declared_index_of(index))  # raises unless the successor has replaced the index
+    return declared_index_json(index)
 
 
 async def cancel_rebuild(call: RestCall, given: DefinitionParameters) -> CancelledRebuildJson:

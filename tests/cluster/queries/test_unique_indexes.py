@@ -13,7 +13,7 @@ import pytest
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes, wait_until
 
-from ringhold import AsyncClient, ChangeRefused, Client, DuplicateValue, Index, Patch, Set
+from ringhold import AsyncClient, ChangeRefused, Client, Conflict, DuplicateValue, Index, Patch, Set
 from ringhold.api import backup
 
 pytestmark = pytest.mark.long
@@ -31,6 +31,12 @@ def client(shared_one):
         yield client
         client.drop_index("u")
         client.delete_range(prefix="u/")
+
+
+@dataclass
+class Member:
+    __indexes__ = (Index("u", "e", unique=True),)
+    e: str
 
 
 def declare(client):
@@ -76,11 +82,6 @@ def test_deleting_many_records_frees_their_values(client):
 async def test_a_model_declares_a_unique_index(shared_one, client):
     """The same index without uniqueness is another definition."""
 
-    @dataclass
-    class Member:
-        __indexes__ = (Index("u", "e", unique=True),)
-        e: str
-
     async with AsyncClient(shared_one.grpc, timeout=60) as other:
         members = other.collection(Member, prefix="u/")
         client.create_index("u", prefix="u/", fields=["e"])
@@ -96,7 +97,7 @@ async def test_a_model_declares_a_unique_index(shared_one, client):
 
 def test_the_commands_name_duplicates(client, run):
     """A build lists both keys, and a write has the exit code 6."""
-    create = ("index", "create", "u", "--prefix", "u/", "--field", "e", "--unique", "--wait")
+    create = ("index", "create", "u", "--prefix", "u/", "--field", "e", "--unique")
     client.batch([Set("u/1", value("x")), Set("u/2", value("x"))])
     failed = run(*create, "-o", "json")
     (failure,) = json.loads(failed.out)["failures"]
@@ -125,19 +126,60 @@ def test_an_import_skips_duplicates_like_other_bad_lines(client, run, tmp_path):
     assert run(*command).code == 1
 
 
-def test_a_duplicate_in_rest(shared_one, client):
-    """It has the status 409, and the other key in its metadata."""
+def test_a_rebuild_waits_if_it_makes_a_unique_index(client, run):
+    client.batch([Set("u/1", value("x")), Set("u/2", value("x"))])
+    client.create_index("u", prefix="u/", fields=["e"])
+    assert run("index", "rebuild", "u", "--unique").code == 1
+    assert run("index", "rebuild", "u", "--unique", "--no-wait").code == 0
 
-    def put(path, body):
+
+def test_a_collection_writes_only_once_its_unique_index_is_ready(client):
+    """The index of an earlier call does not count after it has been dropped."""
+    members = client.collection(Member, prefix="u/")
+    (index,) = members.ensure_indexes()
+    members.set("1", Member("x"))
+    client.drop_index(index.name)
+    client.set("u/2", value("x"))
+    members.ensure_indexes(wait=False, check_records=False)
+    for each in members, client.collection(Member, prefix="u/"):
+        with pytest.raises(Conflict, match="could store a duplicate"):
+            each.set("3", Member("y"))
+    client.delete("u/2")
+    wait_until(lambda: client.list_indexes()[0].state != "BUILDING", "the build has ended")
+    members.ensure_indexes()
+    members.set("3", Member("y"))
+
+
+def test_a_duplicate_in_rest(shared_one, client):
+    """It has the status 409, and the other key in its metadata. One that fails a build also fails the request."""
+
+    def put(path, body, method="PUT"):
         try:
-            with urlopen(Request(f"http://{shared_one.http}/v1/{path}", body.encode(), method="PUT")) as answer:
+            headers = {"Ringhold-Timeout": "1m"}
+            with urlopen(
+                Request(f"http://{shared_one.http}/v1/{path}", body.encode(), headers, method=method)
+            ) as answer:
                 return json.load(answer)
         except HTTPError as error:
             with error:
                 return json.load(error)
 
-    assert put("definitions/u", '{"prefix": "u/", "fields": ["e"], "unique": true}')["unique"]
-    put("kv/u/1", value("x"))
+    definition = '{"prefix": "u/", "fields": ["e"], "unique": true}'
+    client.batch(
+        [
+            Set("u/1", value("x")),
+            Set("u/2", value("x")),
+            Set("u/3", json.dumps({"e": "y", "f": 1})),
+            Set("u/4", '{"f": 1}'),
+        ]
+    )
+    assert put("definitions/u?wait=false", definition)["unique"]
+    assert "can't take 1 of the records" in put("definitions/u", definition)["detail"]
+    client.delete("u/2")
+    assert put("definitions/u", definition)["state"] == "READY"
+    assert "the old index stays" in put("rebuilds/u", '{"fields": ["f"]}', "POST")["detail"]
+    client.cancel_rebuild("u")
+    assert put("rebuilds/u", "{}", "POST")["successor"] is None
     problem = put("kv/u/2", value("x"))
     assert (problem["status"], problem["reason"]) == (409, "DUPLICATE_VALUE")
     assert bytes.fromhex(problem["metadata"]["other_key"]) == b"u/1"

@@ -233,8 +233,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         This detects any key without a tag, and usually a changed shard key. Both checks are skipped if the user may not
         read the whole prefix.
 
-        Writes raise Conflict until the unique indexes of the model are ready. After a call with `wait=False`, this
-        client writes during the build, which fails if that stores a duplicate.
+        Writes raise Conflict until the unique indexes of the model are ready, also after a call with `wait=False`.
         """
         return await self._indexes.ensure(wait=wait, check_records=check_records, timeout=timeout)
 

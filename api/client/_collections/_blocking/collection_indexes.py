@@ -101,9 +101,13 @@ class CollectionIndexes:
         self._sender.recent_indexes.forget()
         self._known_to_exist.update(self._indexes.values())
         self._trusts_keys = True
-        self._may_write = True
-        self._sender.check_history.note_passed(self._subject_of_writes())
-        return [existing[index.definition.name] for index in self._indexes.values()]
+        ensured = [existing[index.definition.name] for index in self._indexes.values()]
+        self._may_write = all(each.state == "READY" for each in ensured if each.unique)
+        if self._may_write:
+            self._sender.check_history.note_passed(self._subject_of_writes())
+        else:  # an earlier index of that name may have passed
+            self._sender.check_history.passed.discard(self._subject_of_writes())
+        return ensured
 
     def _create_index(
         self, index: ModelIndex, listing: IndexListing, *, wait: bool, timeout: Duration | None
