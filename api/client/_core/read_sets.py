@@ -37,10 +37,12 @@ from ...proto.ringhold.v1.queries_pb2 import Criteria, QueryResponse
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
 from .routing import Routing
+from .value_codecs import Codec
 from .wire import indexes_of
 
 if TYPE_CHECKING:
     from .._collections.unknown_fields import GivenObject
+    from .._collections.writes.moved_objects import MovedObjects
 
 Records: TypeAlias = Mapping[bytes, Record | None]
 """Records by their keys. None stands for a key without a record."""
@@ -61,6 +63,8 @@ class ReadSet:
         """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
         self.given: dict[bytes, list[GivenObject]] = {}
         """The objects that the function has for each key. A write recognizes the elements of lists by them."""
+        self.moved: MovedObjects | None = None
+        """Follows these objects to other records. None until the function has one."""
         self.has_ended = False
         self.lock = threading.RLock()
         """Guards against the function's threads. Never held during I/O or application code, which may await one."""
@@ -82,6 +86,25 @@ class ReadSet:
             self.has_ended = True
         self.called_writes.clear()  # an unfinished one refers to this object
         self.given.clear()
+        self.moved = None
+
+    def note_given(self, key: bytes, given: "list[GivenObject]", codec: Codec[Any]) -> None:
+        from .._collections.writes.moved_objects import MovedObjects  # most applications never need these modules
+
+        with self.lock:
+            self.given.setdefault(key, []).extend(given)
+            moved = self.moved = self.moved or MovedObjects()
+        moved.note_read(key, given[0], codec)
+
+    def given_for_write(self, key: bytes, codec: Codec[Any]) -> "list[GivenObject]":
+        given = self.given.get(key, [])
+        if self.moved and (followed := self.moved.given_for(key, given, codec)):
+            given = self.given[key] = followed
+        return given
+
+    def check_moves(self) -> None:
+        if self.moved:
+            self.moved.check()
 
     def check_open(self) -> None:
         if self.has_ended:

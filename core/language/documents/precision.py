@@ -29,6 +29,19 @@ def is_read_as(stored: Any, loaded: Any) -> bool:
     return stored == loaded or any(each == _value(loaded) for each in _readings(stored))
 
 
+def is_rounded(stored: Any, loaded: Any) -> bool:
+    """Whether a scalar is read with less precision than it has, and not merely in another notation.
+
+    >>> is_rounded(Raw(b"0.10000000000000000001"), Raw(b"0.1")), is_rounded(Raw(b"0.10"), Raw(b"0.1"))
+    (True, False)
+    """
+    if stored == loaded or not is_read_as(stored, loaded):
+        return False
+    if _NUMBER.fullmatch(text := _text(stored)):
+        return _value(stored) != _value(loaded)
+    return any(map(int, _NANOSECONDS.findall(text)))
+
+
 def rough_forms(scalar: Any) -> list[Hashable]:
     """Returns what usually remains of a scalar when a model converts or normalizes it. Equal forms prove nothing.
 

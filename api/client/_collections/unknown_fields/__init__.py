@@ -19,6 +19,8 @@ A newer version of an application has stored a cart, and an older one, whose `Li
 6. Had the edit built another `Line` for the pen, one line would have left with unknown fields, and one without an
    origin would have come. That is a *doubt* (doubts.py), for which the write is refused.
 
+stored_digits.py keeps the digits that a load rounds. writes/moved_objects.py follows objects to other records.
+
 docs/guide/schema-migrations.md states the rule for users, and tests/model/known_edits.py tests it on generated edits.
 """
 

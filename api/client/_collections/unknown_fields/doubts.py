@@ -29,6 +29,16 @@ class Problem(Enum):
         "gives you, or give the objects a unique `id`. To drop them, remove the object in an earlier call, or pass "
         'on_loss="allow"'
     )
+    MOVED = (
+        "the record {key} would lose an object with fields that the model lacks ({names}), and another record would "
+        "get one that may be a copy of it. To keep these fields, set() the very object that the transaction gave you. "
+        'To drop them, give the two objects different values of `id`, use two transactions, or pass on_loss="allow"'
+    )
+    ROUNDED = (
+        "the record {key} has a number or a time with more digits than Python reads, and the new value has an equal "
+        "one that may stand for it. To keep the digits, use the values that update() or a transaction gives you, "
+        "which copy() and deepcopy() preserve. To round them, replace the record with a plain set()"
+    )
     UNTRIED = (
         "the model's validators read too many undeclared fields of the record {key} to tell them from unknown ones, "
         'which would be dropped too ({names}). Declare earlier names as aliases, or pass on_loss="allow"'

@@ -9,6 +9,13 @@ from .object_snapshots import Snapshot, members_of, snapshot_of
 from .written_parts import WrittenPart
 
 
+class LoadedNumber(NamedTuple):
+    """A `value` that was loaded for a stored `part`. Holding it keeps its `id` from being reused."""
+
+    value: Any
+    part: WrittenPart
+
+
 @dataclass(slots=True)
 class History:
     """What the earlier writes of a transaction have done to a record, so that the rule holds across all of them."""
@@ -19,6 +26,17 @@ class History:
     """The stored parts that have left the record with something that the model may not know."""
     arrivals: list[WrittenPart] = field(default_factory=list)
     """The new parts that have continued none."""
+    numbers: dict[int, LoadedNumber] = field(default_factory=dict)
+    """The numbers and times of all states of the record, by the `id` of their objects."""
+    match_moved: Callable[..., None] | None = None
+    """Sets the origins that lie in other records, if those have something to keep (moved_objects.py)."""
+    moved_in: set[WrittenPart] = field(default_factory=set)
+    """The parts of other records that this one has taken."""
+
+    @property
+    def may_return(self) -> bool:
+        """Whether a write may bring a stored part that the record does not have now."""
+        return bool(self.removed or self.departures or self.numbers or self.match_moved)
 
 
 class GivenObject(NamedTuple):
@@ -34,8 +52,8 @@ class GivenObject(NamedTuple):
     history: History
 
     def may_exceed(self, stored: bytes) -> bool:
-        """Whether the application may hold objects that a `set` or a `patch` has since taken out of the record."""
-        return bool(self.history.removed or self.history.departures) or self.stored != stored
+        """Whether the application may hold objects with stored parts that the record no longer has, or never had."""
+        return self.history.may_return or self.stored != stored
 
 
 def remembered(stored: bytes, value: Any, earlier: Sequence[GivenObject] = ()) -> list[GivenObject]:

@@ -15,13 +15,17 @@ The tables here are keyed by `id`, which is safe because the snapshots and `old`
 
 from collections import defaultdict
 from collections.abc import Sequence
+from datetime import datetime, time, timedelta
 from functools import cached_property
 from typing import Any
 
+from ..schema.objects import is_same_value
 from .array_matching import equal_pairs
 from .given_objects import GivenObject
 from .object_snapshots import Snapshot, counterparts, snapshot_of
 from .written_parts import Elements, WrittenPart
+
+ROUNDED_TYPES = (float, datetime, time, timedelta)
 
 
 class HandedOut:
@@ -42,6 +46,10 @@ class HandedOut:
             return set()
         return {id(first.value) for first in self._snapshots_of(old)}
 
+    def numbers_of(self, old: WrittenPart) -> list[Any]:
+        """The objects that were handed out for a stored number or time."""
+        return self._numbers.get(id(old.value), [])
+
     def has_other_depth(self, root: WrittenPart) -> bool:
         """Whether the new outermost object was given as an inner one, or contains the one that was outermost."""
         roots = {id(each.snapshot.value) for each in self._given}
@@ -59,13 +67,29 @@ class HandedOut:
         return self._snapshots.get(id(old.value), [])
 
     @cached_property
-    def _snapshots(self) -> dict[int, list[Snapshot]]:
-        """What was handed out, by the `id` of its counterpart in the second load. A transaction may read twice."""
-        found = defaultdict(list)
+    def _pairs(self) -> list[tuple[Snapshot, Snapshot]]:
+        """What was handed out, each with its counterpart in the second load. A transaction may read twice."""
         second_load = snapshot_of(self._old.whole_value, set())
-        for each in self._given:
-            for first, second in counterparts(each.snapshot, second_load, is_same_text=each.stored == self._stored):
-                found[id(second.value)].append(first)
+        return [
+            pair
+            for each in self._given
+            for pair in counterparts(each.snapshot, second_load, is_same_text=each.stored == self._stored)
+        ]
+
+    @cached_property
+    def _snapshots(self) -> dict[int, list[Snapshot]]:
+        found = defaultdict(list)
+        for first, second in self._pairs:
+            found[id(second.value)].append(first)
+        return found
+
+    @cached_property
+    def _numbers(self) -> dict[int, list[Any]]:
+        found = defaultdict(list)
+        for first, second in self._pairs:
+            for name, each in second.members.items():
+                if isinstance(each, ROUNDED_TYPES) and is_same_value(first.members.get(name), each):
+                    found[id(each)].append(first.members[name])
         return found
 
     @cached_property

@@ -85,7 +85,7 @@ class LoadedRecord:
         A field gets the model's form only if the record would otherwise be misread, or have other `index_entries`.
         No index is a reason to overwrite a value with its fallback.
         """
-        may_return = bool(self._history.departures) or any(it.may_exceed(self._record.text) for it in self._given)
+        may_return = self._history.may_return or any(it.may_exceed(self._record.text) for it in self._given)
         if self._record.is_loaded_whole() and not may_return:  # the usual case: loading loses nothing
             return msgspec.json.encode(parsed(self._record.dump(value)))
         new = self._traced(value)

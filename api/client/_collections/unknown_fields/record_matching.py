@@ -6,15 +6,16 @@ object is matched with the record as it was when the object left. If a later wri
 doubt as in a single write.
 """
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from functools import cached_property, partial
 
 from msgspec.json import encode
 
 from .doubts import Departure, Doubt, doubt_about
-from .given_objects import GivenObject, History
+from .given_objects import GivenObject, History, LoadedNumber
 from .handed_out import HandedOut
 from .part_origins import Contents, Matching
+from .stored_digits import doubt_about_digits, loaded_numbers, match_numbers
 from .stored_record import StoredRecord
 from .written_parts import WrittenPart
 
@@ -29,21 +30,48 @@ class RecordMatching:
 
     def match(self, new: WrittenPart, patched: Container[int]) -> Doubt | None:
         """Sets the origins in the object that the application means, and returns what remains in doubt."""
+        history = self._history
+        if history.match_moved:
+            history.match_moved(new, self._is_own)
+        moved_in = {each.origin for each in new.containers() if each.origin} if history.match_moved else set()
         self._match_returned(new)
         matching = Matching(handed_out=self._handed_out, contents=self._contents, patched=patched)
         unpatched = self._before_patches()
-        if unpatched or self._history.departures:
+        if unpatched or history.departures or history.match_moved:
             matching.match_all(self._record.root, new)
         else:
             matching.match_record(self._record.root, new)
         for each in unpatched:
-            each._match_leftovers(new)
+            history.numbers |= each.numbers
+            for part in new.containers():  # an object that a patch has removed, and that this write puts back
+                if part.origin is None:
+                    each.match_very_object(part)
         for part in matching.removed:
             match_if_put_back = partial(self._match_again, part, earlier=matching)
-            self._history.removed |= dict.fromkeys(self._handed_out.ids_of(part), match_if_put_back)
-        doubt = self._doubt(new, matching)
+            history.removed |= dict.fromkeys(self._handed_out.ids_of(part), match_if_put_back)
+        if (doubt := self._doubt(new, matching)) is None:
+            history.moved_in |= moved_in
         matching.restore_digits()
+        history.numbers |= self.numbers
+        matched = match_numbers(new, history.numbers)
+        if doubt is None and self.numbers:
+            return doubt_about_digits(self._record.root, new, matched, set(matching.added))
         return doubt
+
+    def match_very_object(self, part: WrittenPart) -> None:
+        """Matches a part with this state of the record if it is an object that was handed out for it."""
+        if len(originals := self._handed_out.originals(part)) == 1:
+            self._match_again(originals[0], part)
+
+    def handed_out_ids(self) -> Iterator[int]:
+        return (id(each.value) for given in self._given for each in given.snapshot.walk())
+
+    @cached_property
+    def numbers(self) -> dict[int, LoadedNumber]:
+        return loaded_numbers(self._record.root, self._handed_out)
+
+    def _is_own(self, part: WrittenPart) -> bool:
+        return id(part.value) in self._history.removed or bool(self._handed_out.originals(part))
 
     def _doubt(self, new: WrittenPart, matching: Matching) -> Doubt | None:
         """Judges this write together with the earlier ones. It enters the history unless it is in doubt."""
@@ -88,12 +116,6 @@ class RecordMatching:
                 if not earlier.is_loaded_whole():
                     states.append(RecordMatching(record=earlier, given=[each], history=self._history))
         return states
-
-    def _match_leftovers(self, new: WrittenPart) -> None:
-        """Matches the objects of this record that a patch has removed and a later write puts back."""
-        for part in new.containers():
-            if part.origin is None and len(originals := self._handed_out.originals(part)) == 1:
-                self._match_again(originals[0], part)
 
     def _match_again(self, old: WrittenPart, new: WrittenPart, earlier: Matching | None = None) -> None:
         """Matches an object that has left this record, for the write that puts it back.

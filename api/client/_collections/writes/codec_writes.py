@@ -9,6 +9,7 @@ from typing import Any
 
 from ringhold.core.language.documents.json_values import encode_json, to_json_types
 
+from ..._core.model_mismatch import ModelMismatch
 from ..schema.models import is_model, mismatch
 from ..schema.objects import Path, converted_by_msgspec, differences
 from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
@@ -63,7 +64,11 @@ class CodecWriter(ModelWriter):
 
 
 def with_stored_digits(
-    stored: bytes, value: Any, given: Sequence[GivenObject], decode: Callable[[bytes], Any]
+    key: bytes, stored: bytes, value: Any, given: Sequence[GivenObject], decode: Callable[[bytes], Any]
 ) -> bytes:
     """The plain JSON of a value, in which unchanged numbers have the digits of the record. Raises ValueError."""
-    return LoadedRecord(stored=stored, load=decode, dump=encode_json, given=given).updated(value)
+    record = LoadedRecord(stored=stored, load=decode, dump=encode_json, given=given)
+    text = record.updated(value)
+    if record.doubt is not None:
+        raise ModelMismatch(record.doubt.text(key))
+    return text
