@@ -147,7 +147,7 @@ class ModelWriter:
             as_stored = with_computed(self.model, as_stored)
             differing = list(differences(value, loaded))
             if as_stored != as_given or differing:
-                self._check_losses(loaded, as_stored, differing, validated, over)
+                self._check_losses(loaded, as_stored, differing, validated, over, as_given=as_given)
         except ModelMismatch as error:
             missing = next((each for each in missing_values_in(value) if each.field == error.field), None)
             if missing is None or missing.name == INFINITY:  # an infinity is no missing value
@@ -162,10 +162,13 @@ class ModelWriter:
         differing: list[ObjectDifference],
         validated: Collection[Path],
         over: LoadedRecord | None,
+        *,
+        as_given: bytes | None = None,
     ) -> None:
         """A difference is harmless if validation in Python makes it too. Any other is a loss.
 
-        Only a loss that the model explains can be allowed. `rewritten` is the JSON of the `loaded` object.
+        Only a loss that the model explains can be allowed. `rewritten` is the JSON of the `loaded` object. If that
+        is what will be stored, `as_given` is the JSON that it was loaded from.
         """
         unstable = self._unstable_fields(loaded, rewritten)
         by_path = {each.path: each for each in differing}
@@ -174,7 +177,12 @@ class ModelWriter:
             for path in unstable
             if over is None or (path in by_path and is_assigned(loaded, by_path[path], validated, over))
         }
-        for each in self._unexplained(loaded, [each for each in differing if each.path not in unstable], validated):
+        unexplained = self._unexplained(loaded, [each for each in differing if each.path not in unstable], validated)
+        if unexplained and as_given is not None:
+            # A validator that fills in a time or an ID gives Python another one, but keeps the one that is stored.
+            generated = {each.path for each in differences(loaded, self.load(as_given))}
+            unexplained = [each for each in unexplained if each.path not in generated]
+        for each in unexplained:
             losses[each.path] = self._reason_or_error(loaded, each)
         if losses and not self.allows_loss:
             path, reason = next(iter(losses.items()))
