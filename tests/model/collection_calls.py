@@ -261,6 +261,7 @@ class Trial:
                     await self._judge(call)
             # Only now: by a declared index, a query may miss the records that `check` lists (P21's exception).
             await self._judge(self.patch_first)
+            await self._judge(self.in_shard)
         for each in await self.client.list_indexes():
             await self.client.drop_index(each.name)
 
@@ -356,6 +357,16 @@ class Trial:
     async def query(self, wanted: Any, keys: list[bytes]) -> Any:
         found = self.records.query(wanted, allow_scan=True, page_size=3)
         return (sorted([each.key async for each in found]), await found.count()), (keys, len(keys))
+
+    async def in_shard(self, wanted: Any, keys: list[bytes]) -> Any:
+        """A shard of the same records, whose queries add the shard key for the index "both"."""
+        options = {"prefix": f"shards{self.seed}/", "index_prefix": f"shards{self.seed}.", "key_type": self.key_type}
+        whole = self.client.collection(self.model, shard_key="group", **options)
+        await whole.ensure_indexes()
+        shard = whole.shard("g")
+        await self.client.batch([Set(shard.key(key), text) for key, text in self.stored.items()])
+        found = sorted([each.key async for each in shard.query(wanted, page_size=3)])
+        return (found, await shard.query(wanted).count()), (keys, len(keys))
 
     async def find(self, wanted: Any, keys: list[bytes]) -> Any:
         found = [each.key async for each in self.records.find("group", "g", filter=wanted)]

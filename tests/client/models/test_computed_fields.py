@@ -190,7 +190,9 @@ async def test_sorts_and_transactions_with_typed_keys():
         await client.patch(jobs.key(3), {"hours": 9})
         with pytest.raises(ModelMismatch, match="not stored with its current value"):
             await jobs.transaction(lambda txn: txn.query({"team": "a", "cost": 40}).first())
-        assert await jobs.transaction(lambda txn: keys_of(txn.query({"cost": 90}))) == [3]  # no index serves this
+        assert [each.index for each in await jobs.check()] == ["by_cost"]
+        await whole.migrate()
+        assert await jobs.transaction(lambda txn: keys_of(txn.query({"cost": 90}))) == [3]
 
 
 class Line(BaseModel):

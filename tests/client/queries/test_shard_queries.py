@@ -1,10 +1,11 @@
-"""The query of a shard uses an index that begins with the shard key, wherever that can lose no record."""
+"""The query of a shard uses an index that begins with the shard key, as if its filter had that key."""
 
 import json
 from contextlib import ExitStack, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from enum import StrEnum
+from typing import Annotated
 from uuid import UUID
 
 import pydantic
@@ -13,12 +14,12 @@ from model.cluster import ModelCluster, client_of, replaced
 from model.worlds import World
 from support.virtual_time import virtual_time
 
-from ringhold import Conflict, Incomplete, Index, InvalidRequest
+from ringhold import Conflict, Incomplete, Index
 from ringhold.api.client._async.sender import AsyncSender
 from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, QueryRequest
 from ringhold.node.requests.gateway.bulk import key_pages
 from ringhold.node.requests.query.execution import key_walk
-from ringhold.node.requests.query.planning.criteria_planning import check_criteria
+from ringhold.node.requests.query.planning.criteria_planning import SCAN, CriteriaPlanning, check_criteria
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
 pytestmark = pytest.mark.long
@@ -48,7 +49,7 @@ class Lowered:
     at: int
 
     def __post_init__(self):
-        self.device = self.device.lower()
+        self.device, self.at = self.device.lower(), abs(self.at)
 
 
 async def keys_of(query):
@@ -82,19 +83,97 @@ async def test_a_shard_reads_only_the_entries_that_it_needs(device):
         assert await shard.query(early).delete() == 4
 
 
+@pytest.mark.parametrize("stored", ['{"device": "D1", "at": 1}', '{"device": "d1", "at": -1}'])
 @virtual_time
-async def test_a_shard_key_that_the_model_changes_is_not_added():
-    """The index has the record under another value. The advice for a sort that is too large works."""
-    async with client_of(sort_examined_max=8) as client:
+async def test_a_value_that_only_the_models_code_produces_is_missed_only_if_check_lists_it(stored):
+    """As in a whole collection (P21). The collection's own writes store what the model shows."""
+    async with client_of() as client:
         readings = client.collection(Lowered, prefix="r/", shard_key="device")
-        await readings.ensure_indexes()
         shard = readings.shard("d1")
-        await client.set(shard.key("0"), '{"device": "D1", "at": 0}')
-        assert await keys_of(shard.query(order_by="-at", limit=3)) == [0]
-        await shard.set_many((str(at), Lowered("d1", at)) for at in range(1, 20))
-        with pytest.raises(InvalidRequest, match="serves only a filter that gives its value"):
-            await keys_of(shard.query(order_by="-at", limit=1))
-        assert await keys_of(shard.query({"device": "d1"}, order_by="-at", limit=1)) == [19]
+        changed = Lowered("d1", 0)
+        changed.device, changed.at = "D1", -2
+        await shard.set("2", changed)
+        await client.set(shard.key("1"), stored)
+        assert await keys_of(shard.query({"at": {"$gt": 0}})) == [1, 2]
+        with pytest.raises(Conflict, match="would miss records"):
+            await readings.ensure_indexes()
+        await readings.ensure_indexes(check_records=False)
+        assert await keys_of(shard.query({"at": {"$gt": 0}})) == [2]
+        assert [each.key for each in await shard.check()] == [b"1"]
+        await readings.migrate()
+        assert await keys_of(shard.query({"at": {"$gt": 0}})) == [1, 2]
+
+
+class Ticket(pydantic.BaseModel):
+    __indexes__ = (
+        Index("by_email", "tenant", "email:caseless", unique=True),
+        Index("by_word", "tenant", "words"),
+        Index("inbox", "tenant", "assignee", "-created"),
+        Index("by_rank", "tenant", "rank", filter={"is_open": True}),
+    )
+    tenant: str
+    email: Annotated[str, pydantic.StringConstraints(strip_whitespace=True)]
+    title: str
+    created: pydantic.AwareDatetime
+    rank: int
+    is_open: bool = True
+    assignee: str | None = None
+    seen: int = 0
+
+    @pydantic.computed_field
+    @property
+    def words(self) -> list[str]:
+        return self.title.split()
+
+
+class ValidatedTicket(Ticket):
+    @pydantic.model_validator(mode="before")
+    @classmethod
+    def _as_given(cls, given):
+        return given
+
+
+@pytest.mark.parametrize("model", [Ticket, ValidatedTicket])
+@pytest.mark.parametrize(
+    ("wanted", "order_by"),
+    [
+        ({"email": {"$caseless": "U7@example.com"}}, None),
+        ({"words": "word7"}, "seen"),
+        ({"assignee": None}, "-created"),
+        ({"assignee": {"$in": [None, "bob"]}}, None),
+        ({"rank": {"$in": [7, 99]}, "is_open": True}, "rank"),
+        ({"$or": [{"words": "word7"}, {"assignee": None}]}, None),
+    ],
+    ids=["validator", "computed", "None", "None in a list", "partial index", "union"],
+)
+@virtual_time
+async def test_no_call_scans_the_shard_for_a_field_that_the_nodes_may_misread(model, wanted, order_by, monkeypatch):
+    """A scan of the shard would be planned as `SCAN`."""
+    plan, choices = CriteriaPlanning.plan, []
+
+    async def noted_plan(planning, catalog):
+        planned = await plan(planning, catalog)
+        choices.append(planned.choice)
+        return planned
+
+    async with client_of() as client:
+        tickets = client.collection(model, prefix="t/", shard_key="tenant")
+        await tickets.ensure_indexes()
+        shard = tickets.shard("acme")
+        fields = {n: {"email": f"u{n}@example.com", "title": f"word{n}", "created": TIMES[n]} for n in range(12)}
+        await shard.set_many(
+            (str(n), model(tenant="acme", rank=n, assignee=None if n == 7 else "ann", **fields[n])) for n in fields
+        )
+        assert (await shard.query(wanted, order_by=order_by).explain()).examined <= 2
+        monkeypatch.setattr(CriteriaPlanning, "plan", noted_plan)
+        assert await keys_of(shard.query(wanted, order_by=order_by)) == [7]
+        assert await shard.transaction(lambda txn: keys_of(txn.query(wanted, order_by=order_by))) == [7]
+        assert await shard.query(wanted).count() == await total_of(shard.aggregate({}, filter=wanted)) == 1
+        assert await shard.patch_matches(wanted, {"seen": 1}) == 1
+        assert (await shard.query(wanted).patch_first({"seen": 2})).key == b"7"
+        assert await shard.query(wanted).delete() == 1
+        assert choices
+        assert SCAN not in choices
 
 
 @pytest.mark.parametrize(
@@ -110,25 +189,6 @@ async def test_a_value_that_only_the_model_can_read_is_found_while_no_index_has_
         with pytest.raises(Conflict):
             await readings.ensure_indexes(check_records=False)
         assert await keys_of(shard.query({"at": {"$gte": START}})) == [0]
-
-
-@virtual_time
-async def test_a_field_that_the_model_changes_does_not_bound_the_index():
-    class Reading(pydantic.BaseModel):
-        __indexes__ = BY_DEVICE
-        device: str
-        at: int
-
-        @pydantic.field_validator("at")
-        @classmethod
-        def _without_sign(cls, at):
-            return abs(at)
-
-    async with client_of() as client:
-        readings = client.collection(Reading, prefix="r/", shard_key="device")
-        await readings.ensure_indexes()
-        await client.set("r/{d1}/0", '{"device": "d1", "at": -5}')
-        assert await keys_of(readings.shard("d1").query({"at": {"$gt": 0}})) == [0]
 
 
 class Counted(pydantic.BaseModel):

@@ -445,7 +445,7 @@ async def run_planned(
     """Runs `call` with one translation of the selection after another, until the nodes accept one.
 
     Unless the `first` is given, it suits the recently listed indexes. Those may have changed, so the next suits a new
-    listing. A rejected page token may belong to the model's own indexes, which come third.
+    listing. A rejected page token may be of 0.12.0, or belong to the model's own indexes, which come last.
 
     Where the nodes may not check the assumed indexes, a read counts only if a listing after it still has them. A call
     that `writes` can't be taken back, so it assumes none unless the nodes can't serve it otherwise.
@@ -467,7 +467,7 @@ async def run_planned(
                 raise
             refused.add((chosen.filter.sent, chosen.assumed_indexes))
             others = [await indexes.with_present(selection, timeout)] if selection.depends_on_indexes else []
-            others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
+            others += [indexes.for_earlier_token(selection), selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
             if not (others := [each for each in others if (each.filter.sent, each.assumed_indexes) not in refused]):
                 raise _with_advice(error, selection) from None
             chosen = others[0]

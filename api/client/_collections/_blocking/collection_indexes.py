@@ -198,6 +198,11 @@ class CollectionIndexes:
                 return self.with_present(selection, timeout_s)
         return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
 
+    def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
+        """Returns the selection as 0.12.0 translates it for the recently listed indexes."""
+        listed = self._sender.recent_indexes.indexes
+        return selection.narrowed_only_where_certain(self._undeclared_among(listed), listed)
+
     def needs_confirmation(self, chosen: PlannedSelection) -> bool:
         """Whether the translation assumes indexes, and some node may not check that they exist."""
         return bool(chosen.assumed_indexes) and self._sender.core.routing.feature_level < ASSUMED_INDEXES_LEVEL

@@ -103,6 +103,14 @@ def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
             yield from (f"{name}.{each}" for each in narrowed_paths(inner.get("$elemMatch", {})))
 
 
+def paths_with_none(given: Mapping[str, Any]) -> Iterator[str]:
+    """The fields whose conditions select None. An index has entries for that in all fields but its first."""
+    for name, condition in _conditions(given):
+        operators = operators_of(condition)
+        if operators.get("$eq", True) is None or None in operators.get("$in", ()) or not operators.get("$exists", True):
+            yield name
+
+
 def suggested_fields(given: Mapping[str, Any], operators: Collection[str]) -> Iterator[str]:
     """Yields the index fields that would serve the filter's required conditions with one of these operators."""
     for path, condition in given.items():

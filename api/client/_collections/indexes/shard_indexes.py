@@ -1,15 +1,12 @@
 """Lets the query of a shard use an index that has the shard key, although its filter does not repeat that key.
 
-The nodes choose such an index only for a filter with a condition on the shard key. The application has not written
-one, so the added condition must lose no record that the shard would otherwise return. It is added only if the nodes are
-*certain* to read the field as the model does. A field is certain in two cases:
+The nodes choose such an index only for a filter with a condition on the shard key, so the collection adds one. The
+query is then that of the whole collection with the shard key in its filter: it misses only a record whose value the
+model's code alone produces, which `check` lists (P21).
 
-* It has no doubts (queries/selections.py), as a plain string has none.
-* Its only doubt is a value in an unusual form, such as a date that is stored as a number, and a ready index converts
-  the field. That index has refused every such record. Another client may drop it, so the query *assumes* it
-  (`Criteria.assumed_indexes`).
-
-The same rule decides which conditions of the application can bound the range that is read from the index.
+Without an index a shard is scanned, and misses nothing. So the condition is added only while the index is ready, and
+has refused the values in an unusual form, such as a date that is stored as a number. Another client may drop the
+index, so the query *assumes* it (`Criteria.assumed_indexes`).
 
 A transaction's commit checks only the index that its query has read, and that is enough. The operand for a converted
 field has that conversion, so it bounds only an index that converts the field too, and so refuses unusual forms itself.
@@ -39,30 +36,30 @@ def declared_for_shard(keys: ShardedKeys, used: Collection[str]) -> Iterator[Seq
             yield index._unsigned_fields
 
 
-def may_be_certain(field: FieldDescriptor) -> bool:
-    """Whether the field is certain once the model's indexes are ready. The nodes never know what its code does."""
-    return field.usual_values is not None and not field.with_unknown_default()
+def ready_for_shard(keys: ShardedKeys, listed: Sequence[DeclaredIndex]) -> list[DeclaredIndex]:
+    return [each for each in listed if each.state is DeclaredIndexState.READY and keys.prefix.startswith(each.prefix)]
 
 
 def certain_paths(keys: ShardedKeys, paths: Collection[str], listed: Sequence[DeclaredIndex]) -> dict[str, int]:
-    """Those of the paths that are certain, given the indexes of the cluster. Empty unless one has the shard key.
+    """Those of the paths that the nodes certainly read as the model does. Empty unless the shard key is one of them.
 
-    Each has the id of the index that makes it certain, or 0 if it needs none.
+    Each has the id of the index that has refused its unusual values, or 0 if it has none. The queries of 0.12.0 were
+    narrowed only by these paths, and their page tokens are bound to that filter.
     """
-    ready = [it for it in listed if it.state is DeclaredIndexState.READY and keys.prefix.startswith(it.prefix)]
-    indexed = [(field, index) for index in ready for field in definition_of(index).fields]
+    indexed = [(field, index) for index in ready_for_shard(keys, listed) for field in definition_of(index).fields]
     shard_key = _as_indexed(keys.model, descriptor_of(keys.model, keys.shard_key.path))
     if all(field.path != shard_key.path for field, _ in indexed):
         return {}
     converted = {by_name(str(field)): index.id for field, index in indexed if field.is_typed and not index.filter}
-    fields = [descriptor_of(keys.model, each) for each in paths if not each.endswith(CASELESS)]
     certain = {}
-    for field in filter(may_be_certain, fields):
+    for field in [descriptor_of(keys.model, each) for each in paths if not each.endswith(CASELESS)]:
+        if field.usual_values is None or field.with_unknown_default():
+            continue
         if field.doubts() == []:
             certain[field.path] = 0
         elif index_id := converted.get(by_name(str(_as_indexed(keys.model, field)))):
             certain[field.path] = index_id
-    return certain
+    return certain if keys.shard_key.path in certain else {}
 
 
 def _as_indexed(model: type, field: FieldDescriptor) -> IndexField:

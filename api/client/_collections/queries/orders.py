@@ -142,13 +142,19 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
     condition would leave that out, so for such a field it is the last resort.
     """
     declared = [[it.partition(":")[0] for it in each._unsigned_fields] for each in getattr(model, "__indexes__", ())]
-    if not any(paths[0] == field.path for paths in declared) or not (operators := field.all_values()):
+    if not any(paths[0] == field.path for paths in declared):
         return {}
     # An index can serve without the condition if the filter narrows all its earlier fields, or this one as its first.
     before = [paths[: paths.index(field.path)] or [field.path] for paths in declared if field.path in paths]
     if field.has_computed_default and any(all(path in narrowed for path in paths) for paths in before):
         return {}
-    return Translation(model).of_steps((), field.steps, operators)
+    return condition_for_value(model, field)
+
+
+def condition_for_value(model: type, field: FieldDescriptor) -> Written:
+    """A condition that the field has a value. Empty if it may have none."""
+    operators = field.all_values()
+    return Translation(model).of_steps((), field.steps, operators) if operators else {}
 
 
 def condition_for_not_none(model: type, path: str) -> Written:

@@ -9,11 +9,14 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import starmap
 from typing import Any
 from uuid import UUID
+
+import msgspec
 
 from ringhold.api.errors import InvalidRequest, format_key
 from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
@@ -22,15 +25,22 @@ from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, unused_
 from ringhold.core.language.indexes.sort_orders import SCANS_AFTER_INDEX
 from ringhold.core.language.subclasses import is_day
 
-from ..._core.declared_indexes import DeclaredIndex, definition_of
+from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedFilter
 from ...operations import AnyOf, Filter, OrderBy
 from ...results import Record
 from ..indexes.definitions import CASELESS
-from ..indexes.indexed_parts import IndexedPaths, narrowed_paths, operators_of, paths_without_none, suggested_fields
+from ..indexes.indexed_parts import (
+    IndexedPaths,
+    narrowed_paths,
+    operators_of,
+    paths_with_none,
+    paths_without_none,
+    suggested_fields,
+)
 from ..indexes.partial_indexes import IndexScope, PartialFilters, stored_conditions, with_filters
-from ..indexes.shard_indexes import certain_paths, declared_for_shard, may_be_certain
+from ..indexes.shard_indexes import certain_paths, declared_for_shard, ready_for_shard
 from ..schema.clock_gaps import NEAR_GAP
 from ..schema.descriptors import Default, FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
 from ..schema.loading import check_computed, load_model, written_json
@@ -57,7 +67,7 @@ from .operands import (
     misjudged_times,
     on_the_clock,
 )
-from .orders import ModelOrder, condition_for_not_none
+from .orders import ModelOrder, condition_for_not_none, condition_for_value
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """The errors of loading an object. pydantic passes the last three on from a validator."""
@@ -436,30 +446,37 @@ def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: s
         yield IndexedPaths(fields, [index.filter] if index.filter else [])
 
 
+class IndexUse(msgspec.Struct, array_like=True, frozen=True):
+    """All that the translation of a filter takes from indexes. With it, any version of a model translates alike."""
+
+    indexes: Sequence[IndexedPaths] = ()
+    """The indexes that may serve. What they can serve is not widened."""
+    assumed_ids: Sequence[int] = ()
+    """The indexes without which the filter could miss a record."""
+    adds_shard_key: bool = False
+    adds_order_condition: bool = False
+    not_none: str = ""
+    """The field whose `$ne: None` an index serves."""
+    certain: Sequence[str] = ()
+    """See `certain_paths`."""
+
+
 class PlannedSelection:
     """The `filter`, the `order` and the `prefix` of a call whose index the cluster chooses.
 
-    With one value for the shard key, the prefix is that of its shard. `undeclared` are the indexes that the cluster has
-    on the records beside those of the model. Unless the call `may_scan`, an index also serves `$ne: None`.
-    The indexes that the cluster has `listed` decide whether the call of a shard can add its shard key to the filter.
-    `assumed_indexes` has the ids of those without which the filter could miss a record.
+    With one value for the shard key, the prefix is that of its shard. Unless the call `may_scan`, an index also serves
+    `$ne: None`. The filter is translated for the indexes of the model, as `index_use` describes. `served_by` and
+    `translated_for` return the same selection with another translation.
     """
 
     def __init__(
-        self,
-        *,
-        keys: CollectionKeys,
-        given: Filter | None,
-        order_by: OrderBy | None = None,
-        undeclared: Sequence[DeclaredIndex] = (),
-        listed: Sequence[DeclaredIndex] | None = None,
-        may_scan: bool = True,
+        self, *, keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None, may_scan: bool = True
     ) -> None:
         self._may_scan = may_scan
         self._keys = keys
         self._order_by = order_by
         self._model = model = keys.model
-        lookup = None if order_by else lookup_in(model, given)
+        self._lookup = lookup = None if order_by else lookup_in(model, given)
         self._given = written = checked_filter(given) if lookup is None else lookup.given
         narrowed = set(narrowed_paths(written)) if order_by else ()
         self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
@@ -468,93 +485,128 @@ class PlannedSelection:
             ObjectTests(model).of_filter(written)  # raises for an invalid operand, before the shard key uses it
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
-        narrowed = {*narrowed_paths(written), *self.order.paths[:1]} if lookup is None else set(written)
-        self._shard_paths = self._paths_with_shard_key(narrowed)
-        certain = self._certain_paths(listed)
+        self._narrowed = {*narrowed_paths(written), *self.order.paths[:1]} if lookup is None else set(written)
+        self._shard_indexes = self._declared_for_shard()
+        self._translate(self._use_of(()))
+
+    def _use_of(self, undeclared: Sequence[DeclaredIndex]) -> IndexUse:
+        """The use of the model's indexes, and of those that the cluster has on the records beside them."""
+        model, narrowed = self._model, self._narrowed
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
         serving = [each for each in covering if (first := indexed_fields(model, each)[0]) and first.path in narrowed]
-        self.assumed_indexes = tuple(sorted({*filter(None, certain.values()), *(each.id for each in serving)}))
         indexes = list(_indexed_paths(model, serving, narrowed))
-        self._indexed = {path for each in indexes for path in each.fields}
-        further = self.order.condition
-        texts = [text for each in indexes for text in each.filters]
-        if lookup is not None and indexes and not texts and not certain:
+        needs_index = not (self._may_scan or self.order.condition) and self.prefix == self._keys.indexed_prefix
+        return IndexUse(
+            indexes=indexes,
+            assumed_ids=[each.id for each in serving],
+            adds_order_condition=bool(self.order.condition),
+            not_none=self._path_for_not_none(indexes) if needs_index else "",
+        )
+
+    def _translate(self, use: IndexUse) -> None:
+        model, written, lookup = self._model, self._given, self._lookup
+        self.index_use = use
+        self.assumed_indexes = tuple(sorted(set(use.assumed_ids)))
+        texts = [text for each in use.indexes for text in each.filters]
+        if lookup is not None and use.indexes and not texts and not use.adds_shard_key:
             check_case(model, lookup.field.path, lookup.value)
             self.filter = ModelFilter(model=model, given=written, lookup=lookup)
             return
+        further = self.order.condition
         filters = PartialFilters(model, texts, frozenset(stored_conditions(further) if texts else ()))
         met = set(filters.met_by(written))
         filters = replace(filters, texts=[each for each in texts if each in met])
-        never_none = frozenset(each for each in self.order.paths[:1] if descriptor_of(model, each).all_values())
-        scope = IndexScope(filters, indexes, never_none)
-        self.filter = ModelFilter(model=model, given=written, scope=scope, further=further, certain=certain)
-        if certain:
-            self._narrow_by_shard_key()
+        selected = {each for each in self.order.paths[:1] if descriptor_of(model, each).all_values()}  # never None
+        shard = self._shard_condition() if use.adds_shard_key else {}
+        scope = IndexScope(filters, use.indexes, frozenset({*selected, *shard}))
+        self.filter = ModelFilter(model=model, given=written, scope=scope, further=further, certain=use.certain)
+        if shard:
+            self.filter.narrow(Translation(model).of_filter(shard))
         if any(descriptor_of(model, each).is_computed for each in self.order.paths):
             self.filter.require_current_computed()
-        if not (may_scan or further) and self.prefix == keys.indexed_prefix:
-            self._narrow_by_not_none(indexes)
+        if use.not_none and use.not_none in paths_without_none(written):  # a page token can name any field
+            self.filter.narrow(condition_for_not_none(model, use.not_none))
 
-    @property
-    def _omitted_shard_key(self) -> str | None:
-        """The path of the shard key, if the call is made on a shard and its filter does not give that key."""
+    def _shard_condition(self) -> dict[str, Any]:
+        """The shard key with its value, if the call is made on a shard and its filter does not give that key."""
         keys = self._keys
         if not isinstance(keys, ShardedKeys) or keys.value is None:
-            return None
-        return None if keys.shard_key.path in narrowed_paths(self._given) else keys.shard_key.path
-
-    def _paths_with_shard_key(self, used: Collection[str]) -> set[str]:
-        """The fields of the model's indexes that would serve the call if its filter had the omitted shard key."""
-        if not used or self._omitted_shard_key is None:
-            return set()
-        assert isinstance(self._keys, ShardedKeys)
-        return {path for fields in declared_for_shard(self._keys, used) for path in fields}
-
-    def _certain_paths(self, listed: Sequence[DeclaredIndex] | None) -> dict[str, int]:
-        """The `certain_paths` of the `_shard_paths` that get a condition. Empty unless the shard key is certain."""
-        if listed is None or not self._shard_paths:
             return {}
+        return {} if keys.shard_key.path in narrowed_paths(self._given) else {keys.shard_key.path: keys.value}
+
+    def _declared_for_shard(self) -> list[list[str]]:
+        """The paths of each index of the model that would serve the call if its filter had the omitted shard key."""
+        if not (shard := self._shard_condition()):
+            return []
         assert isinstance(self._keys, ShardedKeys)
-        shard_key = self._keys.shard_key.path
-        certain = certain_paths(self._keys, self._shard_paths & {shard_key, *narrowed_paths(self._given)}, listed)
-        return certain if shard_key in certain else {}
+        declared = declared_for_shard(self._keys, {*self._narrowed, *paths_with_none(self._given)})
+        paths = [[each.removesuffix(CASELESS) for each in fields] for fields in declared]
+        return [each for each in paths if each[0] in shard or each[0] in self._narrowed]
 
-    def _narrow_by_shard_key(self) -> None:
-        keys = self._keys
-        assert isinstance(keys, ShardedKeys)
-        self.filter.narrow(Translation(self._model).of_filter({keys.shard_key.path: keys.value}))
-        self._indexed |= self._shard_paths - {keys.shard_key.path}
+    def _with_shard_key(self, use: IndexUse, listed: Sequence[DeclaredIndex]) -> IndexUse:
+        """Adds the shard key if one of the `_shard_indexes` is ready, and has all matches."""
+        assert isinstance(self._keys, ShardedKeys)
+        indexes, assumed = [], []
+        for index in filter(is_understood, ready_for_shard(self._keys, listed)):
+            fields = [each for each in indexed_fields(self._model, index) if each is not None]
+            if (paths := [each.path for each in fields]) not in self._shard_indexes:
+                continue
+            filters = [index.filter] if index.filter else []
+            if not filters or PartialFilters(self._model, filters).required_by(self._given):
+                indexes.append(IndexedPaths(paths, filters))
+                assumed += [index.id] if filters or any(each.doubts() != [] for each in fields) else []
+        if not indexes:
+            return use
+        return msgspec.structs.replace(
+            use, indexes=[*use.indexes, *indexes], assumed_ids=[*use.assumed_ids, *assumed], adds_shard_key=True
+        )
 
-    def _narrow_by_not_none(self, indexes: Sequence[IndexedPaths]) -> None:
-        """Lets an index serve `$ne: None`. That reads the whole index, so it is done only if no other index serves."""
+    def _path_for_not_none(self, indexes: Sequence[IndexedPaths]) -> str:
+        """The field whose index serves `$ne: None`. That reads the whole index, so it is empty if another serves."""
         paths = set(paths_without_none(self._given))
         if not paths or {each.fields[0] for each in indexes}.intersection(narrowed_paths(self._given)):
-            return
+            return ""
         usable = [each.fields[0] for each in _indexed_paths(self._model, (), paths) if not each.filters]
-        if usable:
-            path = next((each for each in self.order.paths[:1] if each in usable), usable[0])
-            self.filter.narrow(condition_for_not_none(self._model, path))
+        return next((each for each in (*self.order.paths[:1], *usable) if each in usable), "")
 
     @property
     def depends_on_indexes(self) -> bool:
         """Whether the indexes that the cluster has can allow a narrower filter."""
-        return self.filter.is_widened or bool(self._shard_paths)
+        return self.filter.is_widened or bool(self._shard_indexes)
 
     def served_by(self, undeclared: Sequence[DeclaredIndex], listed: Sequence[DeclaredIndex]) -> "PlannedSelection":
-        if not undeclared and not self._shard_paths:
+        """The translation for the indexes that the cluster has `listed`, of which the model lacks the `undeclared`."""
+        if not undeclared and not self._shard_indexes:
             return self
-        return PlannedSelection(
-            keys=self._keys,
-            given=self._given,
-            order_by=self._order_by,
-            undeclared=undeclared,
-            listed=listed,
-            may_scan=self._may_scan,
-        )
+        use = self._use_of(undeclared)
+        return self.translated_for(self._with_shard_key(use, listed) if self._shard_indexes else use)
+
+    def narrowed_only_where_certain(
+        self, undeclared: Sequence[DeclaredIndex], listed: Sequence[DeclaredIndex]
+    ) -> "PlannedSelection":
+        """Like `served_by`, for a page token of 0.12.0, which does not describe its translation."""
+        use, keys = self._use_of(undeclared), self._keys
+        if isinstance(keys, ShardedKeys) and (shard := self._shard_condition()):
+            paths = {path for fields in declared_for_shard(keys, self._narrowed) for path in fields}
+            certain = certain_paths(keys, paths & {*shard, *narrowed_paths(self._given)}, listed)
+            assumed = [*use.assumed_ids, *filter(None, certain.values())]
+            use = msgspec.structs.replace(use, assumed_ids=assumed, adds_shard_key=bool(certain), certain=[*certain])
+        return self.translated_for(use)
+
+    def translated_for(self, use: IndexUse) -> "PlannedSelection":
+        if use == self.index_use:
+            return self
+        other = copy(self)
+        if self.order.paths and use.adds_order_condition != bool(self.order.condition):
+            other.order = copy(self.order)
+            first = descriptor_of(self._model, self.order.paths[0])
+            other.order.condition = condition_for_value(self._model, first) if use.adds_order_condition else {}
+        other._translate(use)
+        return other
 
     @property
     def may_use_index(self) -> bool:
-        return bool(self._indexed)
+        return bool(self.index_use.indexes) or self.index_use.adds_shard_key
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
@@ -601,10 +653,7 @@ class PlannedSelection:
         ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
         equal = list(suggested_fields(self._given, ("$eq", "$in")))
         last = self.order.named if self.order.named and (needs_order or equal) else ranges[:1]
-        shard_key = self._omitted_shard_key
-        if shard_key and self._shard_paths and not may_be_certain(descriptor_of(model, shard_key)):
-            return f"The model's code may change {shard_key}, so its index serves only a filter that gives its value."
-        equal = [shard_key, *equal] if shard_key and (equal or last) else equal
+        equal = [*self._shard_condition(), *equal] if equal or last else equal
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]
         fields = (*equal[: FIELDS_MAX - len(last)], *last)
         if not fields and not self._may_scan:
