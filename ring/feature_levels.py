@@ -20,3 +20,5 @@ ASSUMED_INDEXES_LEVEL = 9
 
 BORROWED_READINGS_LEVEL = 10
 """Every gateway can continue a call whose filter reads numbers and zones as an index declares them."""
+SCALAR_FIELDS_LEVEL = 10
+"""Replicas note the fields of new indexes in which no record has had an array or NaN."""

@@ -64,7 +64,7 @@ def specs(draw):
     if kind in ("merged", "united", "sort") or draw(flags):
         spec = spec.with_test(
             filter=FILTER, once_last=draw(flags), is_covered=draw(flags), needs_gapless_index=draw(flags)
-        )
+        ).with_limits(entries_max=draw(numbers))
     if kind not in ("count", "aggregate"):
         spec = spec.with_source(descending=draw(flags))
     if kind == "scan":
@@ -85,9 +85,8 @@ def specs(draw):
         return spec.with_result(count_only=True, counted_fields=draw(st.integers(-2, 2)), progress=progress)
     if kind == "aggregate":
         after = draw(st.dictionaries(st.sampled_from(GROUPS), blobs))
-        return spec.with_result(
-            count_only=True, aggregate=AggregateSpec(Aggregation((), ()), draw(blobs), draw(blobs), after)
-        )
+        aggregate = AggregateSpec(Aggregation((), ()), draw(blobs), draw(blobs), after, tuple(draw(lists(numbers))))
+        return spec.with_result(count_only=True, aggregate=aggregate)
     if kind == "sort":
         index = st.none() | st.builds(SortIndex, blobs, st.just(2), st.integers(1, 2), places)
         return spec.with_result(

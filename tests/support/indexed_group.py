@@ -30,7 +30,7 @@ class IndexedGroup(Group):
         self.definitions = definitions
         entries = [entry_of(each, self._ids.setdefault(each, len(self._ids) + 1)) for each in definitions]
         command = IndexCommand(catalog=Catalog(version=len(self._ids), entries=entries), begins_survey=self.surveys)
-        command.begins_nesting_survey = command.tracks_gaps = self.surveys
+        command.begins_nesting_survey = command.tracks_gaps = command.tracks_scalars = self.surveys
         self.apply(encode_index_command(command))
         while (index := load_copy(self.rows, GROUP).unfinished) is not None:
             step = finished(next_step(self.rows, GROUP, self.state_machine.state.catalog_stamp, index))

@@ -286,6 +286,14 @@ class Accumulation:
                 yield from accumulator.add(column, batch)
         self._skipped += len(batch.skipped)
 
+    def count_others(self, *, records: int, values: int) -> None:
+        """Counts records that change no minimum or maximum. `values` of them have the only field, and none a group."""
+        if records:
+            (slot,) = self._count([()])
+            self._counts[slot] += records - 1
+            for accumulator in self._accumulators.values():
+                accumulator.counts[slot] += values
+
     def _count(self, keys: Sequence[tuple[str, ...]]) -> list[int]:
         """Counts a record for each key, and returns their slots."""
         try:

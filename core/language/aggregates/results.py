@@ -42,7 +42,7 @@ class Aggregate:
     """The measures of all matching records in `total`, and by the fields of `group_by` in `groups`, ordered by key.
 
     `aggregate[name]` is a measure of the total. `skipped` counts the records in which `skip_invalid` has skipped a
-    value. `examined` counts the records that the nodes have read.
+    value. `examined` counts the records that the nodes have read, and the index entries read in their place.
     """
 
     total: AggregateGroup

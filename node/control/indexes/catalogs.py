@@ -8,6 +8,7 @@ from functools import partial
 from ringhold.api.errors import DataLoss, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
+from ringhold.ring.feature_levels import SCALAR_FIELDS_LEVEL
 from ringhold.ring.topology import SYSTEM_GROUP
 
 from ...base.runtime.event_loop import next_slice
@@ -180,4 +181,5 @@ class Catalogs:
             raise RingholdError("UNKNOWN_REQUEST", f"the catalog is invalid: {error}") from error
         command = IndexCommand(catalog=catalog, expected_version=request.expected_version)
         command.begins_survey = command.begins_nesting_survey = command.tracks_gaps = True
+        command.tracks_scalars = self._context.topology_store.topology.feature_level >= SCALAR_FIELDS_LEVEL
         return encode_index_command(command)

@@ -20,6 +20,7 @@ from ...state.statemachine.encoding import (
 )
 from ...state.statemachine.index_gaps import GapSearch
 from ...state.statemachine.row_splicing import split_row
+from ...state.statemachine.scalar_fields import ScalarSearch
 from ...state.storage.checksums import Damaged, verify_checksums
 from ...state.storage.engine import Row
 from ...state.storage.keyspace import END, PREFIX_BYTES, escape
@@ -46,6 +47,7 @@ class StepDraft:
         self._deriver = deriver.on_key(index.entry.prefix)
         self._step = IndexStep(stamp=stamp, id=index.entry.id, start=index.position)
         self._gaps = GapSearch([(index.entry.id, self._definition)]) if index.state == BUILDING else None
+        self._scalars = ScalarSearch([(index.entry.id, self._definition)] if index.state == BUILDING else [])
         self._add_record = self._step.records.add
         self._cost = Cost()
         self._added_bytes = 0
@@ -60,11 +62,13 @@ class StepDraft:
         is_empty = self._index.state == BUILDING and has_built_no_entry(self._index)
         examined = unreported_work = 0
         has_gap = False
+        values = []
         for (stored_key, _), row in zip(rows, verify_checksums([stored for _, stored in rows]), strict=True):
             key = stored_key[PREFIX_BYTES:]
             # `old` are the record's encoded entries in this index, and `others` those in all other indexes.
             version, others, old, value_and_expiry = split_row(row, name)
             value = value_and_expiry[:-NUMBER_BYTES] if row[0] == _EXPIRING else value_and_expiry
+            values.append(value)
             other_count = others.count(END) // 2  # may be too high
             try:
                 if (entries := direct.entries(value)) is None:
@@ -89,6 +93,7 @@ class StepDraft:
                 unreported_work = 0
         step.examined = examined
         step.has_gap = has_gap
+        step.ended_scalars.extend(sorted(self._scalars.ended_by(values)))
         # Only an applied failure lets it skip the rest. Replicas ignore the problem of a record that has changed since,
         # and would then call the index ready (P15).
         if examined and not (self._lacks_room and self._index.records_failed):

@@ -12,7 +12,7 @@ from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
 from ringhold.core.language.aggregates.aggregations import decode_aggregation
 from ringhold.core.language.filters.parsing import parse_filter
-from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.values.paths import PATH_BYTES_MAX
 from ringhold.core.wire.merge import NodeMatches
@@ -87,6 +87,7 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         query.filter = spec.test.filter.text
         query.once_last = spec.test.once_last
         query.is_covered = spec.test.is_covered
+        query.entries_max = spec.limits.entries_max
         query.needs_gapless_index = spec.test.needs_gapless_index
         query.merged_fields = spec.source.merged_fields
     if spec.source.outdated_from:
@@ -100,6 +101,7 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         query.aggregate.prefix = aggregate.prefix
         query.aggregate.hash_tag = aggregate.hash_tag
         query.aggregate.after.update({group: aggregate.after[group] for group in groups if group in aggregate.after})
+        query.aggregate.indexes.extend(aggregate.indexes)
         query.aggregate.SetInParent()
     return query
 
@@ -121,7 +123,9 @@ def decode_query(request: QueryRequest) -> QuerySpec:
             outdated_from=request.outdated_from,
             all_indexes=request.all_indexes,
         ),
-        limits=PageLimits(matches_max=request.limit, bytes_max=request.bytes_max, examined_max=request.examined_max),
+        limits=PageLimits(
+            request.limit, request.bytes_max, request.examined_max, min(request.entries_max, MATCHES_MAX)
+        ),
         test=RecordTest(
             where=[(each.start, each.end, *each.alternatives) for each in request.where],
             hash_tag=request.hash_tag,
@@ -341,7 +345,8 @@ def _decode_aggregate(request: QueryRequest) -> AggregateSpec:
     sent = request.aggregate
     if not request.count_only or request.descending or request.all_indexes or len(sent.after) > len(request.groups):
         raise _invalid("the aggregate has options of another query")
-    return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after))
+    indexes = tuple(sent.indexes[:DEFINITIONS_MAX])
+    return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after), indexes)
 
 
 def _invalid(message: str) -> RingholdError:

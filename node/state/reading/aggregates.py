@@ -1,7 +1,8 @@
 """Computes one page of an aggregate over some groups of one node. See docs/internals/query-execution.md.
 
 A group is read in the order of its keys, also if an index finds the records. A key can't move, so a record counts once
-however many entries it has, and however they change between two pages.
+however many entries it has, and however they change between two pages. If the ends of an index give the result,
+a group is instead read all at once, and nearly without its records (index_ends.py).
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -32,6 +33,7 @@ from ..storage.keyspace import (
     row_key,
     row_ranges,
 )
+from .index_ends import ENTRIES_PER_RECORD, IndexEnds
 from .pair_counts import GroupCount
 from .queries import PAIR_WORK, ROWS_PER_READ, ReadTimes, RowsDamaged
 from .sieve import Sieve
@@ -52,14 +54,11 @@ WORK_PER_PAGE_MAX = 64 * MIB
 KEYS_BYTES_MAX = 2 * MIB
 """The keys that an index gives for one group. If it has more, or more than a page has records, the group is scanned."""
 
-ENTRIES_PER_RECORD = 8
-"""This many index entries are read in the time of one record."""
-
 _stored_value = itemgetter(1)
 
 
 class NodeAggregate(NamedTuple):
-    """The encoded AggregatePart, how far it covers each group, and the number of records that were read for it."""
+    """The encoded AggregatePart, how far it covers each group, and the records and entries read in their place."""
 
     part: bytes
     counts: list[GroupCount]
@@ -96,7 +95,10 @@ class AggregatePage:
         self._sieve = None if spec.test.filter is None else Sieve(spec.test.filter)
         refuse_if = self._aggregate.aggregation.refuse_if
         self._refusals = None if refuse_if is None else Sieve(refuse_if)
+        measured = self._aggregate.measured
+        self._ends = None if measured is None else IndexEnds(view=view, spec=spec, index=measured)
         self._examined = 0
+        self._end_records = 0
         self._examined_min = 0
         self.cost = Cost()
 
@@ -104,12 +106,38 @@ class AggregatePage:
         counts: list[GroupCount] = []
         for group in groups:
             examined_before = self._examined
-            last = yield from self._add_group(group)
+            last = b"" if (yield from self._add_by_ends(group)) else (yield from self._add_group(group))
             counts.append(GroupCount(group, self._examined - examined_before, last))
             if last or self._is_full():
                 break
+        yield from self._add_end_records()
         part = yield from self._accumulation.part()
-        return NodeAggregate(part.SerializeToString(), counts, self._examined)
+        entries = 0 if self._ends is None else self._ends.examined
+        return NodeAggregate(part.SerializeToString(), counts, self._examined + entries + self._end_records)
+
+    def _add_by_ends(self, group: int) -> Sliced[bool]:
+        """Aggregate a whole group by the entries of the measured index, if that is possible."""
+        if self._ends is None:
+            return False
+        has_expired_rows = group in self._times and self._times[group].has_expired_rows
+        if not has_expired_rows and group not in self._aggregate.after and (yield from self._ends.add_group(group)):
+            return True
+        yield from self._add_end_records()  # of equal values, that of the earlier group stays
+        return False
+
+    def _add_end_records(self) -> Sliced[None]:
+        """Aggregate the records at the ends of the index, and count the others."""
+        if self._ends is None:
+            return
+        ends, records, values = self._ends.take()
+        if ends and self._spec.announce is not None:
+            yield from self._spec.announce([row_key(group, key) for group, key in ends])
+        for group, key in ends:
+            if (row := self._view.get(row_key(group, key))) is None:
+                raise RowsDamaged(group, "a match has no row")
+            yield from self._add_rows(group, [(row_key(group, key), row)])
+        self._end_records += len(ends)
+        self._accumulation.count_others(records=records, values=values)
 
     def _is_full(self) -> bool:
         if (
@@ -132,6 +160,7 @@ class AggregatePage:
         added = 0
         yield from self._announce(group, keys, added)
         for rows in self._adjacent_rows(group, bounds) if keys is None else self._rows_of(group, keys):
+            self._examined += len(rows)
             yield from self._add_rows(group, rows)
             if self._is_full():
                 return rows[-1][0][PREFIX_BYTES:]
@@ -213,7 +242,6 @@ class AggregatePage:
         return sorted(keys), b""
 
     def _add_rows(self, group: int, rows: Sequence[Row]) -> Sliced[None]:
-        self._examined += len(rows)
         try:
             payloads = verify_checksums(list(map(_stored_value, rows)))
             values = values_in_rows(payloads)

@@ -5,7 +5,8 @@ parse no JSON, so they compare the entries of a record. The result is a part of 
 that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
 
 Indexes with entries from nested arrays are noted in the same way. Gaps (index_gaps.py) need no
-survey, because an index counts as gapless only if it has been tracked since its build began.
+survey, because an index counts as gapless only if it has been tracked since its build began. The same holds for scalar
+fields (scalar_fields.py).
 """
 
 import re
@@ -19,6 +20,7 @@ from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, IndexDe
 from ..storage.keyspace import END, escaped_fields
 from .catalog import Outline
 from .encoding import stored_entries, value_of
+from .scalar_fields import field_number
 
 NOT_BEGUN = GroupState.SURVEY_UNSPECIFIED
 UNDER_WAY = GroupState.SURVEY_UNDER_WAY
@@ -29,11 +31,6 @@ SEARCHED_BYTES_MAX = 64 * KIB
 # These match the reversed text: a pattern that begins with a rare literal is searched many times faster.
 _INNER_ARRAY = re.compile(rb"\[\s*+[\[,]")
 _NAME_OF_ARRAY = re.compile(rb'\[(?=\s*+:\s*+"([^"]*+)"(\\?))')
-
-
-def field_number(index_id: int, place: int) -> int:
-    """The number that identifies a field among those of all indexes. These numbers are stored."""
-    return index_id * FIELDS_MAX + place
 
 
 def array_fields_in(entries: Sequence[bytes], outline: Outline) -> list[int]:
@@ -100,12 +97,15 @@ class ArrayFields:
         """The ids of the indexes with entries from nested arrays; None until their survey is done."""
         self.gapless: frozenset[int] = frozenset()
         """The ids of the indexes without gaps. It may lack some after a branch was undone."""
+        self.scalar: frozenset[int] = frozenset()
+        """The numbers of the scalar fields. It may lack some after a branch was undone."""
         self._publish()
 
     def _publish(self) -> None:
         self.known = frozenset(self._state.array_fields) if self._state.survey == DONE else None
         self.nested = frozenset(self._state.nested_indexes) if self._state.nesting_survey == DONE else None
         self.gapless = frozenset(self._state.gapless_indexes)
+        self.scalar = frozenset(self._state.scalar_fields)
 
     def set_gapless(self, index_ids: Iterable[int]) -> None:
         self._state.gapless_indexes[:] = sorted(index_ids)
@@ -115,6 +115,15 @@ class ArrayFields:
         gapless = set(self._state.gapless_indexes[:])
         if not gapless.isdisjoint(index_ids):
             self.set_gapless(gapless.difference(index_ids))
+
+    def set_scalar(self, numbers: Iterable[int]) -> None:
+        self._state.scalar_fields[:] = sorted(numbers)
+        self._publish()
+
+    def end_scalars(self, numbers: Iterable[int]) -> None:
+        scalar = set(self._state.scalar_fields[:])
+        if not scalar.isdisjoint(numbers):
+            self.set_scalar(scalar.difference(numbers))
 
     def add(self, numbers: Iterable[int]) -> None:
         self._insert(self._state.array_fields, numbers)

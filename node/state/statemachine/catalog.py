@@ -37,6 +37,7 @@ from ..storage.keyspace import END, catalog_key, escape
 from .contract import UnknownCommand
 from .encoding import is_valid_derived
 from .index_gaps import GapSearch
+from .scalar_fields import ScalarSearch
 from .staged import StagedBatch
 from .stored_names import stored_name
 
@@ -182,6 +183,16 @@ class Outline:
         """Returns the search for a prefix in `deriving_by_prefix`. Creating all at once could stall the node (P8)."""
         table = self.deriving_by_prefix
         return cache(lambda prefix: GapSearch(indexes) if (indexes := table.on_key(prefix)) else None)
+
+    @cached_property
+    def scalar_search(self) -> Callable[[bytes], ScalarSearch | None]:
+        """Like `gap_search`."""
+        table = self.deriving_by_prefix
+        return cache(lambda prefix: ScalarSearch(indexes) if (indexes := table.on_key(prefix)) else None)
+
+    @cached_property
+    def ready_definitions(self) -> Mapping[int, IndexDefinition]:
+        return {self.ids[position]: self.definitions[position] for position in self.positions_in((READY,))}
 
     @cached_property
     def reserved_names(self) -> frozenset[str]:

@@ -22,6 +22,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     LocalIndex,
     StepRecord,
 )
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
 from ringhold.core.language.indexes.index_derivation import Deriver
 
 from ..storage import keyspace
@@ -50,10 +51,12 @@ from .encoding import (
     ROW_HEAD_BYTES,
     SIZE_BYTES,
     stored_entries,
+    value_of,
 )
 from .operations import SET, Operation
 from .parts import Parts
 from .row_splicing import split_entry_list, split_row
+from .scalar_fields import scalar_at_first
 from .staged import StagedBatch
 from .stored_names import stored_name
 
@@ -140,11 +143,28 @@ class DeclaredIndexes:
             self.array_fields.add_nested(nested_indexes_in(content, self.outline(staged)))
 
     def note_gaps(self, operations: Iterable[Operation], staged: StagedBatch) -> None:
-        """Note the gaps that records cause. Pass a plain Set for every stored record, even one without entries."""
-        if not self._state.gapless_indexes:
+        """Note the gaps that records cause, and the scalar fields that they end.
+
+        Pass a plain Set for every stored record, even one without entries.
+        """
+        if not (self._state.gapless_indexes or self._state.scalar_fields):
             return
         outline = self._outline or self.outline(staged)
         sets = [each for each in operations if each[0] == SET]
+        if self._state.gapless_indexes:
+            self._search_gaps(sets, outline)
+        if self._state.scalar_fields:
+            self._search_scalars(sets, outline)
+
+    def _search_scalars(self, sets: Sequence[Operation], outline: Outline) -> None:
+        by_prefix: dict[bytes, list[bytes]] = {}
+        for _, key, content in sets:
+            by_prefix.setdefault(outline.deriving_by_prefix.longest(key), []).append(value_of(content))
+        for prefix, values in by_prefix.items():
+            if (search := outline.scalar_search(prefix)) is not None and (ended := search.ended_by(values)):
+                self.array_fields.end_scalars(ended)
+
+    def _search_gaps(self, sets: Sequence[Operation], outline: Outline) -> None:
         if len(sets) > 1 and outline.gap_search_of_all.rules_out([content for _, _, content in sets]):
             return
         for _, key, content in sets:
@@ -153,11 +173,15 @@ class DeclaredIndexes:
                 self.array_fields.add_gaps(index_ids)
 
     def _track_gaps(self, command: IndexCommand, before: Outline, after: Outline) -> None:
-        """Update the gapless indexes. A new build is about to visit every record, so it finds all gaps."""
-        gapless = after.ids_in(DERIVING).intersection(self._state.gapless_indexes[:])
-        if command.tracks_gaps:
-            gapless |= after.ids_in((BUILDING,)) - before.ids_in(DERIVING)
-        self.array_fields.set_gapless(gapless)
+        """Update the gapless indexes and the scalar fields. A new build is about to visit every record."""
+        deriving = after.ids_in(DERIVING)
+        begun = after.ids_in((BUILDING,)) - before.ids_in(DERIVING) if command.tracks_gaps else set()
+        self.array_fields.set_gapless(deriving.intersection(self._state.gapless_indexes[:]) | begun)
+        scalar = {each for each in self._state.scalar_fields[:] if each // FIELDS_MAX in deriving}
+        for position in after.positions_in((BUILDING,)) if command.tracks_scalars else ():
+            if after.ids[position] in begun:
+                scalar.update(scalar_at_first(after.ids[position], after.definitions[position]))
+        self.array_fields.set_scalar(scalar)
 
     def _change_catalog(self, command: IndexCommand, staged: StagedBatch) -> None:
         copy = load_copy(staged, self._group)
@@ -260,6 +284,7 @@ class DeclaredIndexes:
         index.needs_second_pass |= step.defers_claims
         if step.has_gap:
             self.array_fields.add_gaps([step.id])
+        self.array_fields.end_scalars(step.ended_scalars[:])
         name = keyspace.escape(stored_name(index.entry).encode())
         failures_max = _failures_max(copy, index)
         self.outline(staged)  # loading it within the loop would end the step earlier than on other replicas

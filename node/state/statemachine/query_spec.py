@@ -146,6 +146,19 @@ class RecordTest(Struct, frozen=True):
     """Whether leaders refuse the query if a match of `$ne: null` may have no entry (index_gaps.py)."""
 
 
+class MeasuredIndex(NamedTuple):
+    """The entries whose field at `place` an aggregate measures: one for each match (reading/index_ends.py)."""
+
+    source: Source
+    fields: int
+    place: int
+    is_descending: bool
+    omits_nulls: bool
+    """Whether the matches without a value have no entry. All keys of the plan's source then match."""
+    has_other_keys: bool
+    """Whether entries may lack the prefix or the hash tag of the aggregate."""
+
+
 class AggregateSpec(NamedTuple):
     """Adds up the records whose keys have `prefix` and `hash_tag`. In some groups, only those `after` a key."""
 
@@ -153,6 +166,10 @@ class AggregateSpec(NamedTuple):
     prefix: bytes
     hash_tag: bytes
     after: Mapping[int, bytes]
+    indexes: Sequence[int] = ()
+    """The ids of the indexes whose entries may be read in place of the records, the best first."""
+    measured: MeasuredIndex | None = None
+    """The one that is read. Only the leader sets it (leader/covered_reads.py)."""
 
 
 class CountProgress(NamedTuple):
@@ -219,6 +236,8 @@ class PageLimits(Struct, frozen=True):
     bytes_max: int
     examined_max: int = 0
     """A query whose test skips pairs ends early after examining this many."""
+    entries_max: int = 0
+    """Unless 0, the `matches_max` of a count whose leader finds that it need not read the records."""
 
 
 class ReadBudget(Struct, frozen=True):
@@ -268,6 +287,12 @@ class QuerySpec(Struct, frozen=True):
 
     def with_result(self, **changes: object) -> "QuerySpec":
         return replace(self, result=replace(self.result, **changes))
+
+    @property
+    def reads_entries(self) -> bool:
+        """Whether the query may read index entries, so that it must wait for those that are postponed."""
+        aggregate = self.result.aggregate
+        return bool(self.source.index or self.source.all_indexes or (aggregate is not None and aggregate.indexes))
 
     @property
     def page_bounds(self) -> Bounds:

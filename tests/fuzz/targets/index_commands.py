@@ -33,7 +33,7 @@ def command(choices: Choices, group: Group) -> bytes:
     if kind == 0:
         drawn = catalog(choices)
         command = IndexCommand(catalog=drawn, begins_survey=drawn.version > 1)
-        command.begins_nesting_survey = command.tracks_gaps = drawn.version > 2
+        command.begins_nesting_survey = command.tracks_gaps = command.tracks_scalars = drawn.version > 2
         return encode_index_command(command)
     if kind == 1:
         return encode_index_command(choices.message(IndexCommand))

@@ -23,6 +23,7 @@ from ringhold.node.state.statemachine.encoding import (
 )
 from ringhold.node.state.statemachine.operations import split_owner
 from ringhold.node.state.statemachine.records import record_bytes
+from ringhold.node.state.statemachine.scalar_fields import ScalarSearch
 from ringhold.node.state.storage.checksums import HEADER_BYTES, verify_checksum
 from ringhold.node.state.storage.engine import Engine
 from ringhold.node.state.storage.keyspace import (
@@ -151,6 +152,20 @@ def check_gaps(engine: Engine, group: int) -> list[str]:
     return problems
 
 
+def check_scalar_fields(engine: Engine, group: int) -> list[str]:
+    """The records whose entries an aggregate would trust, although they have an array or NaN in the field."""
+    scalar = set(load_state(engine, group).scalar_fields)
+    if not scalar:
+        return []
+    records = stored_records(engine, group)
+    problems = []
+    for index_id, index in load_copy(engine, group).outline.ready_definitions.items():
+        values = [record.value for key, record in records.items() if key.startswith(index.prefix)]
+        if scalar & ScalarSearch([(index_id, index)]).ended_by(values):
+            problems.append(f"group {group}: a field of {index.name!r} is not scalar, which is not noted")
+    return problems
+
+
 def check_group(engine: Engine, group: int) -> list[str]:
     """The contradictions within one replica."""
     derived = derived_entries(engine, group)
@@ -175,6 +190,7 @@ def check_group(engine: Engine, group: int) -> list[str]:
         *check_outcomes(engine, group),
         *check_array_fields(engine, group),
         *check_gaps(engine, group),
+        *check_scalar_fields(engine, group),
         *(f"group {group}: the index entry {entry!r} has no record" for entry in sorted(entries - expected)),
         *(f"group {group}: the index entry {entry!r} is missing" for entry in sorted(expected - entries)),
         *check_counters(group, state, counted),

@@ -15,11 +15,12 @@ from ringhold.core.wire import page_token
 from ringhold.core.wire.positions import token_of
 from ringhold.node.state.statemachine.levels import not_enabled
 from ringhold.node.state.statemachine.query_spec import AggregateSpec
-from ringhold.ring.access import Permissions
+from ringhold.ring.access import Permissions, Right
 from ringhold.ring.feature_levels import CLOCK_PERIODS_LEVEL
 from ringhold.ring.topology import Topology
 
 from ..large_queries import QueryWeight
+from ..leader.covered_reads import measured_field
 from ..planning.criteria_planning import QueryPlan, check_criteria
 from ..planning.planner import Planner
 from ..planning.plans import Reading
@@ -67,18 +68,20 @@ class Aggregates:
         if request.page_token:
             progress = Progress.decode(request.page_token, checksum, limits)
         aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
-        answer = partial(self._answer, aggregate, progress, checksum, Reading(weight=weight), deadline)
+        answer = partial(self._answer, aggregate, user, progress, checksum, Reading(weight=weight), deadline)
         return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
 
     async def _answer(
         self,
         aggregate: AggregateSpec,
+        user: Permissions | None,
         progress: Progress,
         checksum: bytes,
         reading: Reading,
         deadline: float,
         planned: QueryPlan,
     ) -> queries_pb2.AggregateResponse:
+        aggregate = aggregate._replace(indexes=self._measuring_indexes(aggregate, user, planned))
         found = await next_subtotals(self._scatter_gather, planned.plan, aggregate, progress, reading, deadline)
         self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
         return queries_pb2.AggregateResponse(
@@ -86,3 +89,14 @@ class Aggregates:
             next_page_token=token_of(found.progress, checksum),
             examined=0 if planned.hides_keys else found.gathered.examined,
         )
+
+    def _measuring_indexes(self, aggregate: AggregateSpec, user: Permissions | None, planned: QueryPlan) -> list[int]:
+        """The ids of the indexes whose ends may give the aggregate. `examined` must not reveal hidden keys in them."""
+        if (field := measured_field(aggregate.aggregation)) is None:
+            return []
+        indexes = [each for each in self._planner.indexes_on(aggregate.prefix) if field in each.definition.fields]
+        indexes.sort(key=lambda each: (-len(each.definition.prefix), len(each.definition.fields)))
+        if user is not None:
+            indexes = [each for each in indexes if user.allows(Right.QUERY, each.definition.name.encode())]
+            indexes = [it for it in indexes if planned.hides_keys or user.allows(Right.READ, it.definition.prefix)]
+        return [each.id for each in indexes]

@@ -197,10 +197,11 @@ class QueryService:
         """If the index entries alone prove the filter, let the leaders count them in larger pages, without records."""
         if planned.access is None or selection.claim_names:
             return selection
-        if not await with_pauses(is_covered(planned.filter, planned.access)):
-            return selection
-        spec = selection.plan.spec.with_test(is_covered=True)
-        spec = spec.with_limits(matches_max=self._pipeline.scatter_gather.limits.page_counted_max)
+        spec, entries_max = selection.plan.spec, self._pipeline.scatter_gather.limits.page_counted_max
+        if await with_pauses(is_covered(planned.filter, planned.access)):
+            spec = spec.with_test(is_covered=True).with_limits(matches_max=entries_max)
+        else:  # a leader knows more about the records
+            spec = spec.with_limits(entries_max=entries_max)
         return replace(selection, plan=selection.plan._replace(spec=spec))
 
     async def _count_page(

@@ -72,7 +72,7 @@ def work_per_pair(spec: QuerySpec) -> int:
     """What the read has so far spent on a pair, or else the least that it can spend."""
     tested, is_sort = spec.tested, spec.result.sorting is not None
     if spec.result.aggregate is not None:
-        return aggregates.RECORD_WORK
+        return aggregates.RECORD_WORK if spec.result.aggregate.measured is None else COUNTED_PAIR_WORK
     if tested is None:
         return SORTED_RECORD_WORK if is_sort else COUNTED_PAIR_WORK
     sorting_work = SORTED_RECORD_WORK * tested.matched if is_sort else 0

@@ -197,8 +197,7 @@ class LocalQueries:
         return self._backlog
 
     def _reason_to_read_alone(self, groups: Sequence[int], spec: QuerySpec) -> ReasonToReadAlone | None:
-        reads_index = spec.source.index or spec.source.all_indexes
-        if reads_index and self._groups.writes_index_rows(groups):
+        if spec.reads_entries and self._groups.writes_index_rows(groups):
             return ReasonToReadAlone.POSTPONED_ROWS
         matches_per_slice = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
         if spec.limits.matches_max > matches_per_slice and not spec.result.count_only:
@@ -324,11 +323,10 @@ class LocalQueries:
         """
         damaged = [failure_in_pass.group] if isinstance(failure_in_pass, RowsDamaged) else []
         views_closed = 1 if isinstance(failure_in_pass, ViewClosed) else 0
-        reads_index = spec.source.index or spec.source.all_indexes
         while views_closed < VIEWS_PER_QUERY_MAX:
             usable = without(damaged, groups)
             unfinished: Sequence[int] = ()
-            if reads_index and self._groups.with_postponed_rows(usable):
+            if spec.reads_entries and self._groups.with_postponed_rows(usable):
                 unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
             viewed = self._selector.capture(select(without(unfinished, usable)))
             try:

@@ -27,9 +27,9 @@ from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.slicing import Sliced
 from ringhold.node.state.reading.queries import RANGES_MAX
 from ringhold.node.state.reading.united_indexes import united_ranges
-from ringhold.node.state.statemachine.array_fields import field_number
 from ringhold.node.state.statemachine.catalog import Outline
 from ringhold.node.state.statemachine.query_spec import QuerySpec, Source
+from ringhold.node.state.statemachine.scalar_fields import field_number
 from ringhold.node.state.storage.keyspace import (
     END,
     ESCAPED_FIELD_END,
@@ -130,7 +130,7 @@ def narrowed(
     if position is None:
         return spec
     definition = outline.definitions[position]
-    single = _places_without_arrays(definition, outline.ids[position], array_fields)
+    single = places_without_arrays(definition, outline.ids[position], array_fields)
     if spec.test.once and len(single) == len(definition.fields):
         spec = _without_duplicate_check(spec)
     if spec.test.filter is None or not single or definition.rules == FIRST_RULES:  # 0.2.0's rules skip some values
@@ -161,12 +161,12 @@ def _with_narrow_branches(
         if position is None or branch.narrow_ranges is None:
             ranges.append(branch.ranges)
             continue
-        places = _places_without_arrays(outline.definitions[position], outline.ids[position], array_fields)
+        places = places_without_arrays(outline.definitions[position], outline.ids[position], array_fields)
         ranges.append(branch.narrow_ranges if branch.narrowed_place in places else branch.ranges)
     return spec.with_source(ranges=united_ranges(ranges))
 
 
-def _places_without_arrays(
+def places_without_arrays(
     definition: IndexDefinition, index_id: int, array_fields: Iterable[frozenset[int] | None]
 ) -> Sequence[int]:
     """The places of the fields that are known not to be multikey fields. A group that does not know gives None."""

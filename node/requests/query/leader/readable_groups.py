@@ -51,7 +51,7 @@ WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
 class ViewedGroups(Struct, frozen=True):
     """The selected groups, and their in-memory state at the moment at which a view was opened.
 
-    The last four fields hold the distinct values among the groups, which usually all agree. None means unknown.
+    The last five fields hold the distinct values among the groups, which usually all agree. None means unknown.
     """
 
     selected: SelectedGroups
@@ -66,6 +66,8 @@ class ViewedGroups(Struct, frozen=True):
     """The ids of the indexes that have had entries from nested arrays."""
     gapless: Collection[frozenset[int] | None]
     """The ids of the indexes that have no gaps (refinements.py)."""
+    scalar_fields: Collection[frozenset[int]] = (frozenset(),)
+    """The indexed fields in which no record has had an array or NaN."""
 
 
 class GroupSelector:
@@ -139,16 +141,17 @@ class GroupSelector:
         array_fields = set()
         nested = set()
         gapless = set()
+        scalar = set()
         for group in groups:
             outline, arrays = self._indexes_of(group)
             outlines[outline] = group
             array_fields.add(arrays.known if arrays else None)
             nested.add(arrays.nested if arrays else None)
             gapless.add(arrays.gapless if arrays else None)
+            scalar.add(arrays.scalar if arrays else frozenset())
         times = self._groups.read_times(groups)
-        return ViewedGroups(
-            selected, {group: records[group] for group in groups}, times, outlines, array_fields, nested, gapless
-        )
+        replicas = {group: records[group] for group in groups}
+        return ViewedGroups(selected, replicas, times, outlines, array_fields, nested, gapless, scalar)
 
     def _indexes_of(self, group: int) -> tuple[Outline, ArrayFields] | tuple[None, None]:
         """A group's indexes and multikey fields. None for an unreadable catalog, which only index queries report."""

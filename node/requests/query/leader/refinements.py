@@ -1,8 +1,8 @@
 """Refines a gateway's plan with what only the leader knows: which kinds of records its indexes have had.
 
-A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a count if it has had
-no nested arrays. The matches stay the same (P19). See docs/internals/query-execution.md, and for counts
-docs/reference/query-planning.md.
+A query may read less if the index has had no arrays (narrowing.py), a sort if it has no gaps, and a count or an
+aggregate if the entries tell enough (covered_reads.py). The matches stay the same (P19). See
+docs/internals/query-execution.md.
 """
 
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from ringhold.node.state.statemachine.query_spec import QuerySpec
 
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.index_choice import excludes_null
+from .covered_reads import covered_count, with_measured_index
 from .narrowing import narrowed
 from .readable_groups import ViewedGroups
 
@@ -35,7 +36,9 @@ async def refined(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
     if _allows_for_arrays(spec):
         spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
     spec = checked_for_gaps(spec, viewed)
-    return covered_count(spec, viewed)
+    if spec.result.aggregate is not None:
+        return await with_pauses(with_measured_index(spec, viewed)) if spec.result.aggregate.indexes else spec
+    return await with_pauses(covered_count(spec, viewed)) if spec.result.count_only else spec
 
 
 def _allows_for_arrays(spec: QuerySpec) -> bool:
@@ -61,19 +64,3 @@ def checked_for_gaps(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
         return spec
     has_all_matches = excludes_null(sorting.fields[0], WHOLE_RECORD.within(spec.test.filter.root))
     return spec.with_result(sorting=replace(sorting, index=replace(sorting.index, has_all_matches=has_all_matches)))
-
-
-def covered_count(spec: QuerySpec, viewed: ViewedGroups) -> QuerySpec:
-    """Let a count skip the records if its filter is *covered*: each selected index entry proves a match.
-
-    An entry from a nested array proves nothing, so the filter is dropped only if no group has had one. A count that
-    must still read records gets a smaller page. Any other query is returned unchanged.
-    """
-    if not (spec.test.is_covered and spec.result.count_only):
-        return spec
-    index_id = spec.source.declared.get(spec.source.index)
-    if all(ids is not None and index_id not in ids for ids in viewed.nested):
-        spec = spec.with_test(filter=None, entries=None)
-    if spec.test.filter is None and not spec.test.where:
-        return spec
-    return spec.with_limits(matches_max=max(1, min(spec.limits.matches_max, spec.limits.examined_max)))

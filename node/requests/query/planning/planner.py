@@ -19,7 +19,7 @@ from ringhold.ring.topology import Topology
 
 from .criteria_planning import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
 from .named_index_planning import DeclarationPlanning, PagePlanning, SelectionPlanning
-from .plans import KnownCatalog, Plan, Probe, Reading
+from .plans import KnownCatalog, KnownIndex, Plan, Probe, Reading
 
 Answer = TypeVar("Answer")
 Planned = TypeVar("Planned")
@@ -104,6 +104,10 @@ class Planner:
             criteria=criteria, topology=topology, limits=self._scatter_gather.limits, user=user, preferences=preferences
         )
         return self._until_agreed(planning, answer, deadline)
+
+    def indexes_on(self, prefix: bytes) -> Sequence[KnownIndex]:
+        """The indexes that have all keys with a prefix, in the newest catalog that this gateway has seen."""
+        return self._catalog.by_prefix.on_key(prefix)
 
     async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
         """The id and the definition of an index in all partitions; None if it is not declared."""

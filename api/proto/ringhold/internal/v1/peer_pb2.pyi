@@ -664,7 +664,7 @@ class ProposeReply(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., failures: _Optional[_Mapping[int, Failure]] = ..., changed_bytes: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "united", "order_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix", "sort", "is_covered", "needs_gapless_index", "small_slices", "joint_slices_max", "began_at")
+    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "united", "order_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix", "sort", "is_covered", "entries_max", "needs_gapless_index", "small_slices", "joint_slices_max", "began_at")
     class DeclaredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -704,6 +704,7 @@ class QueryRequest(_message.Message):
     COUNT_PREFIX_FIELD_NUMBER: _ClassVar[int]
     SORT_FIELD_NUMBER: _ClassVar[int]
     IS_COVERED_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_MAX_FIELD_NUMBER: _ClassVar[int]
     NEEDS_GAPLESS_INDEX_FIELD_NUMBER: _ClassVar[int]
     SMALL_SLICES_FIELD_NUMBER: _ClassVar[int]
     JOINT_SLICES_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -740,11 +741,12 @@ class QueryRequest(_message.Message):
     count_prefix: bytes
     sort: SortQuery
     is_covered: bool
+    entries_max: int
     needs_gapless_index: bool
     small_slices: int
     joint_slices_max: int
     began_at: float
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., united: _Optional[_Iterable[_Union[UnitedIndex, _Mapping]]] = ..., order_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ..., sort: _Optional[_Union[SortQuery, _Mapping]] = ..., is_covered: bool = ..., needs_gapless_index: bool = ..., small_slices: _Optional[int] = ..., joint_slices_max: _Optional[int] = ..., began_at: _Optional[float] = ...) -> None: ...
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., united: _Optional[_Iterable[_Union[UnitedIndex, _Mapping]]] = ..., order_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ..., sort: _Optional[_Union[SortQuery, _Mapping]] = ..., is_covered: bool = ..., entries_max: _Optional[int] = ..., needs_gapless_index: bool = ..., small_slices: _Optional[int] = ..., joint_slices_max: _Optional[int] = ..., began_at: _Optional[float] = ...) -> None: ...
 
 class SortQuery(_message.Message):
     __slots__ = ("fields", "inverted", "descending", "examined_max", "start", "end", "sort_id", "index")
@@ -779,7 +781,7 @@ class SortIndex(_message.Message):
     def __init__(self, key_prefix: _Optional[bytes] = ..., fields: _Optional[int] = ..., shared_fields: _Optional[int] = ..., descending: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AggregateQuery(_message.Message):
-    __slots__ = ("aggregation", "prefix", "hash_tag", "after")
+    __slots__ = ("aggregation", "prefix", "hash_tag", "after", "indexes")
     class AfterEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -791,11 +793,13 @@ class AggregateQuery(_message.Message):
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     HASH_TAG_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
     aggregation: bytes
     prefix: bytes
     hash_tag: bytes
     after: _containers.ScalarMap[int, bytes]
-    def __init__(self, aggregation: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., after: _Optional[_Mapping[int, bytes]] = ...) -> None: ...
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, aggregation: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., after: _Optional[_Mapping[int, bytes]] = ..., indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class UnitedIndex(_message.Message):
     __slots__ = ("index", "ranges", "is_compound", "merged_fields", "narrowed_place", "narrow_ranges")

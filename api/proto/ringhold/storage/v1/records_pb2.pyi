@@ -80,7 +80,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "has_large_dedupe_table", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes", "history_epoch", "history_kept_ms", "history_bytes_max", "history_since_revision", "history_since_ms", "history_end", "history_dropped_changes", "history_dropped_bytes", "history_dropped_until")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "has_large_dedupe_table", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes", "scalar_fields", "history_epoch", "history_kept_ms", "history_bytes_max", "history_since_revision", "history_since_ms", "history_end", "history_dropped_changes", "history_dropped_bytes", "history_dropped_until")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -144,6 +144,7 @@ class GroupState(_message.Message):
     NESTING_SURVEY_FIELD_NUMBER: _ClassVar[int]
     NESTED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     GAPLESS_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    SCALAR_FIELDS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     HISTORY_KEPT_MS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
@@ -196,6 +197,7 @@ class GroupState(_message.Message):
     nesting_survey: GroupState.Survey
     nested_indexes: _containers.RepeatedScalarFieldContainer[int]
     gapless_indexes: _containers.RepeatedScalarFieldContainer[int]
+    scalar_fields: _containers.RepeatedScalarFieldContainer[int]
     history_epoch: int
     history_kept_ms: int
     history_bytes_max: int
@@ -205,7 +207,7 @@ class GroupState(_message.Message):
     history_dropped_changes: int
     history_dropped_bytes: int
     history_dropped_until: int
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., has_large_dedupe_table: bool = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ..., history_epoch: _Optional[int] = ..., history_kept_ms: _Optional[int] = ..., history_bytes_max: _Optional[int] = ..., history_since_revision: _Optional[int] = ..., history_since_ms: _Optional[int] = ..., history_end: _Optional[_Union[GroupState.HistoryEnd, str]] = ..., history_dropped_changes: _Optional[int] = ..., history_dropped_bytes: _Optional[int] = ..., history_dropped_until: _Optional[int] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., has_large_dedupe_table: bool = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ..., scalar_fields: _Optional[_Iterable[int]] = ..., history_epoch: _Optional[int] = ..., history_kept_ms: _Optional[int] = ..., history_bytes_max: _Optional[int] = ..., history_since_revision: _Optional[int] = ..., history_since_ms: _Optional[int] = ..., history_end: _Optional[_Union[GroupState.HistoryEnd, str]] = ..., history_dropped_changes: _Optional[int] = ..., history_dropped_bytes: _Optional[int] = ..., history_dropped_until: _Optional[int] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
@@ -668,7 +670,7 @@ class LocalIndex(_message.Message):
     def __init__(self, entry: _Optional[_Union[CatalogEntry, _Mapping]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ..., position: _Optional[bytes] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[LocalIndex.Failure, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., needs_second_pass: bool = ..., is_claiming: bool = ..., entries_done: _Optional[int] = ...) -> None: ...
 
 class IndexCommand(_message.Message):
-    __slots__ = ("catalog", "step", "survey_step", "free_claims", "claim_step", "expected_version", "begins_survey", "begins_nesting_survey", "tracks_gaps")
+    __slots__ = ("catalog", "step", "survey_step", "free_claims", "claim_step", "expected_version", "begins_survey", "begins_nesting_survey", "tracks_gaps", "tracks_scalars")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     SURVEY_STEP_FIELD_NUMBER: _ClassVar[int]
@@ -678,6 +680,7 @@ class IndexCommand(_message.Message):
     BEGINS_SURVEY_FIELD_NUMBER: _ClassVar[int]
     BEGINS_NESTING_SURVEY_FIELD_NUMBER: _ClassVar[int]
     TRACKS_GAPS_FIELD_NUMBER: _ClassVar[int]
+    TRACKS_SCALARS_FIELD_NUMBER: _ClassVar[int]
     catalog: Catalog
     step: IndexStep
     survey_step: SurveyStep
@@ -687,7 +690,8 @@ class IndexCommand(_message.Message):
     begins_survey: bool
     begins_nesting_survey: bool
     tracks_gaps: bool
-    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaims, _Mapping]] = ..., claim_step: _Optional[_Union[ClaimStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ..., tracks_gaps: bool = ...) -> None: ...
+    tracks_scalars: bool
+    def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., step: _Optional[_Union[IndexStep, _Mapping]] = ..., survey_step: _Optional[_Union[SurveyStep, _Mapping]] = ..., free_claims: _Optional[_Union[FreeClaims, _Mapping]] = ..., claim_step: _Optional[_Union[ClaimStep, _Mapping]] = ..., expected_version: _Optional[int] = ..., begins_survey: bool = ..., begins_nesting_survey: bool = ..., tracks_gaps: bool = ..., tracks_scalars: bool = ...) -> None: ...
 
 class SurveyStep(_message.Message):
     __slots__ = ("start", "next", "array_fields", "covers_nesting", "nested_indexes")
@@ -704,7 +708,7 @@ class SurveyStep(_message.Message):
     def __init__(self, start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., covers_nesting: bool = ..., nested_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class IndexStep(_message.Message):
-    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out", "has_gap", "defers_claims")
+    __slots__ = ("stamp", "id", "start", "next", "examined", "records", "records_without_entries", "records_filtered_out", "has_gap", "defers_claims", "ended_scalars")
     STAMP_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
@@ -715,6 +719,7 @@ class IndexStep(_message.Message):
     RECORDS_FILTERED_OUT_FIELD_NUMBER: _ClassVar[int]
     HAS_GAP_FIELD_NUMBER: _ClassVar[int]
     DEFERS_CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_SCALARS_FIELD_NUMBER: _ClassVar[int]
     stamp: int
     id: int
     start: bytes
@@ -725,7 +730,8 @@ class IndexStep(_message.Message):
     records_filtered_out: int
     has_gap: bool
     defers_claims: bool
-    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., has_gap: bool = ..., defers_claims: bool = ...) -> None: ...
+    ended_scalars: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, stamp: _Optional[int] = ..., id: _Optional[int] = ..., start: _Optional[bytes] = ..., next: _Optional[bytes] = ..., examined: _Optional[int] = ..., records: _Optional[_Iterable[_Union[StepRecord, _Mapping]]] = ..., records_without_entries: _Optional[int] = ..., records_filtered_out: _Optional[int] = ..., has_gap: bool = ..., defers_claims: bool = ..., ended_scalars: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class FreeClaims(_message.Message):
     __slots__ = ("entries", "keys")

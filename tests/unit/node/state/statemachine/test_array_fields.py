@@ -12,7 +12,6 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, In
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.slicing import finished
 from ringhold.node.control.indexes import survey
-from ringhold.node.state.statemachine.array_fields import field_number
 from ringhold.node.state.statemachine.backup_commands import encode_backup_command
 from ringhold.node.state.statemachine.catalog import encode_index_command
 from ringhold.node.state.statemachine.contract import load_state
@@ -26,6 +25,7 @@ from ringhold.node.state.statemachine.operations import (
     encode_transaction,
 )
 from ringhold.node.state.statemachine.records import RecordStateMachine
+from ringhold.node.state.statemachine.scalar_fields import field_number
 from ringhold.node.state.statemachine.staged import StagedBatch
 from ringhold.node.state.storage.engine import WriteBatch
 
