@@ -6,9 +6,10 @@ page must not go beyond the earliest last match of such a node.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from operator import eq, gt, itemgetter, lt
+from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
 from ...api.proto.ringhold.v1.kv_pb2 import StoredMatches
@@ -49,6 +50,10 @@ class NodeMatches(NamedTuple):
     """A bit for each field of a sort that none of its records has."""
     index_has_all_matches: bool = False
     """A sort by the index of an optional field did not have to scan for matches without an entry."""
+    shortcuts: Mapping[str, int] = MappingProxyType({})
+    """The indexes that the leader has read instead of the planned ones: the number of ranges by stored name."""
+    examined_besides: int = 0
+    """The part of `examined` that shortcuts have read, and that does not count toward the limit of a sort."""
 
 
 class Page(NamedTuple):

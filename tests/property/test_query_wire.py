@@ -25,6 +25,7 @@ from ringhold.node.state.statemachine.query_spec import (
     QuerySpec,
     ReadBudget,
     RecordTest,
+    Rivals,
     SortIndex,
     Sorting,
     Source,
@@ -74,6 +75,9 @@ def specs(draw):
     spec = spec.with_test(
         key_prefixes=tuple(draw(lists(blobs))), hash_tag=draw(blobs), where=where, once=bool(where) and draw(flags)
     )
+    value = st.just(b"" if spec.source.ranges or kind in ("merged", "united") else b"v\x00\x01")
+    rivals = st.builds(Rivals, lists(numbers), blobs, st.integers(1, 9), value, numbers)
+    spec = spec.with_test(rivals=spec.test.filter and draw(st.none() | rivals))
     if kind == "merged":
         return spec.with_source(ranges=draw(lists(bounds, 1)), merged_fields=1)
     if kind == "united":
@@ -115,6 +119,8 @@ found = st.builds(
     numbers,
     numbers,
     flags,
+    st.dictionaries(names, numbers),
+    numbers,
 )
 answers = st.builds(NodeAnswer, found, lists(numbers), st.none() | numbers, lists(numbers), lists(counts), numbers)
 budgets = st.builds(ReadBudget, st.integers(1, 1_000), st.floats(0, 1e9), flags, st.none(), st.none())

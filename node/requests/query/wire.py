@@ -6,6 +6,8 @@ does the reverse. Nodes of different releases talk to each other, so both sides 
 
 from collections.abc import Iterable, Sequence
 
+from msgspec.structs import asdict
+
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
@@ -24,6 +26,7 @@ from ...state.reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ...state.reading.united_indexes import BRANCHES_MAX, UNITED_INDEX, united_ranges
 from ...state.statemachine.catalog import decode_catalog
 from ...state.statemachine.query_spec import (
+    RIVALS_MAX,
     SMALL_QUERY_MAX,
     AggregateSpec,
     CountProgress,
@@ -33,11 +36,12 @@ from ...state.statemachine.query_spec import (
     QuerySpec,
     ReadBudget,
     RecordTest,
+    Rivals,
     SortIndex,
     Sorting,
     Source,
 )
-from ...state.storage.keyspace import Bounds
+from ...state.storage.keyspace import END, Bounds
 from .leader.local_query import NodeAnswer
 
 MATCHES_MAX = 100_000
@@ -90,6 +94,8 @@ def encode_query(groups: Sequence[int], spec: QuerySpec, *, is_stale: bool) -> Q
         query.entries_max = spec.limits.entries_max
         query.needs_gapless_index = spec.test.needs_gapless_index
         query.merged_fields = spec.source.merged_fields
+        if spec.test.rivals is not None:
+            query.rivals.MergeFrom(peer_pb2.Rivals(**asdict(spec.test.rivals)))
     if spec.source.outdated_from:
         query.outdated_from = spec.source.outdated_from
     if spec.result.sorting is not None:
@@ -135,6 +141,7 @@ def decode_query(request: QueryRequest) -> QuerySpec:
             needs_gapless_index=request.needs_gapless_index,
             filter=parse_filter(request.filter) if request.filter else None,
             key_prefixes=tuple(request.key_prefixes),
+            rivals=_decode_rivals(request) if request.HasField("rivals") else None,
         ),
         result=Output(
             with_records=request.with_records,
@@ -173,6 +180,8 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
         index_has_all_matches=found.index_has_all_matches,
         sorts_arrays_by_entries=request.HasField("sort"),
         slices=slices,
+        shortcuts=found.shortcuts,
+        examined_besides=found.examined_besides,
     )
     for group, pairs, last, indexes, values, mark in counts:
         sizes = [peer_pb2.IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
@@ -227,6 +236,8 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         sent.sort_ties,
         sent.absent_sort_fields,
         sent.index_has_all_matches,
+        dict(sent.shortcuts),
+        sent.examined_besides,
     )
     behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
     return NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts, sent.slices)
@@ -301,6 +312,16 @@ def _encode_bounds(ranges: Sequence[Bounds]) -> list[EntryRange]:
 
 def _decode_bounds(ranges: Iterable[EntryRange]) -> list[Bounds]:
     return [Bounds(each.start, each.end) for each in ranges]
+
+
+def _decode_rivals(request: QueryRequest) -> Rivals:
+    sent = request.rivals
+    value = sent.planned_value
+    if not (request.index and request.filter and sent.groups) or len(sent.indexes) > RIVALS_MAX:
+        raise _invalid("the query can't have these rivals")
+    if value and (request.ranges or request.united or value.partition(END)[1:] != (END, b"")):
+        raise _invalid("the query does not select a single value")
+    return Rivals(sent.indexes[:], sent.key_prefix, sent.groups, value, sent.sort_index)
 
 
 def _encode_sort(sent: SortQuery, sorting: Sorting) -> None:

@@ -39,6 +39,9 @@ WHOLE_PAIR = -2
 SMALL_QUERY_MAX = 32
 """A query that takes more slices than this, on all leaders together, is large (query/large_queries.py)."""
 
+RIVALS_MAX = 32
+"""A gateway names at most this many `Rivals`."""
+
 Edges: TypeAlias = Sequence[bytes]
 """The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
 
@@ -121,6 +124,21 @@ class Source(Struct, frozen=True):
         return PREFIX_BYTES + len(escape(self.index.encode())) if self.index else PREFIX_BYTES
 
 
+class Rivals(Struct, frozen=True):
+    """The indexes through which a leader may read the plan, if that is cheaper (query/leader/way_choice.py)."""
+
+    indexes: Sequence[int]
+    """Their ids. The user may query them all."""
+    key_prefix: bytes
+    """The keys of all matches have it."""
+    groups: int
+    """The number of groups that the query reads on all nodes together."""
+    planned_value: bytes = b""
+    """If the plan selects a single value, what precedes the keys in its pairs."""
+    sort_index: int = 0
+    """The one among `indexes` that gives the order of a sort, or 0."""
+
+
 class RecordTest(Struct, frozen=True):
     """What makes a pair a match. Keys without one of the `key_prefixes`, or the `hash_tag`, are skipped unread."""
 
@@ -144,6 +162,8 @@ class RecordTest(Struct, frozen=True):
     """Whether a count may trust each selected entry that is not from a nested array (covered_filters.py)."""
     needs_gapless_index: bool = False
     """Whether leaders refuse the query if a match of `$ne: null` may have no entry (index_gaps.py)."""
+    rivals: Rivals | None = None
+    """They count only together with the `filter`."""
 
 
 class MeasuredIndex(NamedTuple):
@@ -192,6 +212,9 @@ class SortIndex(Struct, frozen=True):
     descending: frozenset[int]
     has_all_matches: bool = False
     """No record that the index lacks can match, so there is no scan. Only the leader sets it."""
+
+    def is_read_backwards(self, sorting: "Sorting") -> bool:
+        return sorting.descending != (0 in self.descending)
 
 
 class Sorting(Struct, frozen=True):

@@ -98,10 +98,13 @@ class QueryResult(Struct):
             self.explanation.merge_ms += earlier.explanation.merge_ms
 
     @property
+    def answers(self) -> Sequence[NodeMatches]:
+        return self.gathered.answers if self.gathered else ()
+
+    @property
     def is_narrowed(self) -> bool:
         """Whether all leaders have narrowed the query's ranges (leader/narrowing.py)."""
-        answers = self.gathered.answers if self.gathered else ()
-        return bool(answers) and all(each.is_narrowed for each in answers)
+        return bool(self.answers) and all(each.is_narrowed for each in self.answers)
 
 
 def plan_checksum(plan: Plan, kind: str, *more: bytes, descending: bool = False) -> bytes:

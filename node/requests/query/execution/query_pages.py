@@ -189,7 +189,7 @@ class QueryService:
         if planned.choice != SCAN and may_be_coalesced(selection, call.context):
             response.join_offer = msgspec.msgpack.encode(QueryCursor(planned.choice))
         if request.explain:
-            await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
+            await explain_choice(response.explanation, planned, found)
             explain_sort(response, sort)
         return response
 

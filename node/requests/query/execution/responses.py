@@ -88,12 +88,22 @@ def explained(selection: QuerySelection) -> kv_pb2.QueryExplanation:
     return explanation
 
 
-async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPlan, *, is_narrowed: bool) -> None:
-    """Add the indexes that the planner has chosen, and advice on how the query could read less."""
-    explanation.indexes.extend(planned.plan.declared)
-    explanation.index = next(iter(planned.plan.declared), "")
+async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPlan, found: QueryResult) -> None:
+    """Add the indexes that were read, and advice on how the query could read less.
+
+    Which index a leader has found to be the smallest would tell of keys that the user may not read.
+    """
+    shortcuts = [] if planned.hides_keys else [each.shortcuts for each in found.answers]
+    ranges = {name: count for each in shortcuts for name, count in each.items()}
+    read = {it.definition.name: it.definition for it in planned.rivals if it.definition.stored_name in ranges}
+    if read:
+        explanation.ranges = sum(ranges.values())
+        explanation.fields[:] = list(map(abbreviated, next(iter(read.values())).field_texts))
+    reads_plan = not read or not all(shortcuts)
+    explanation.indexes.extend([*read, *[name for name in planned.plan.declared if reads_plan and name not in read]])
+    explanation.index = next(iter(explanation.indexes), "")
     advice = [await with_pauses(planned.why_no_index())] if planned.why_no_index else []
-    if planned.access is not None and not is_narrowed:
+    if planned.access is not None and not read and not found.is_narrowed:
         advice.append(advice_on(planned.access, Scope().within(planned.filter.root)))
     explanation.advice = abbreviated(". ".join(filter(None, advice)))
 

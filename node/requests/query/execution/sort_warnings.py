@@ -33,7 +33,9 @@ SCANS_FOR_GAPS = f"{SCANS_AFTER_INDEX} or in its place, because {GAP_CAUSES}. Ot
 
 def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
     """The records of all leaders that count toward the limit: all for a plain sort, and the ties for an indexed one."""
-    return sum([each.examined if sorting.index is None else each.sort_ties for each in answers])
+    if sorting.index is not None:
+        return sum([each.sort_ties for each in answers])
+    return sum([each.examined - each.examined_besides for each in answers])
 
 
 def warnings_of(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:

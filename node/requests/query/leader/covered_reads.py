@@ -121,9 +121,8 @@ def _covering(wanted: Filter, facts: IndexFacts) -> Sliced[Access | None]:
 
 def _facts_of(index_id: int, viewed: ViewedGroups) -> IndexFacts | None:
     """None unless the entries of the index can be trusted in all groups. Those of 0.2.0 (FIRST_RULES) skip values."""
-    definitions = {outline and outline.ready_definitions.get(index_id) for outline in viewed.outlines}
-    definition = definitions.pop()
-    if definitions or not isinstance(definition, IndexDefinition) or definition.rules == FIRST_RULES:
+    definition = viewed.ready_index(index_id)
+    if definition is None or definition.rules == FIRST_RULES:
         return None
     if not _has_no_nested_arrays(index_id, viewed):
         return None

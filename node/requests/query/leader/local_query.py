@@ -58,6 +58,7 @@ from .readable_groups import GroupSelector, LeaseMissing, SelectedGroups, Select
 from .refinements import may_be_refined, refined
 from .running_sorts import RunningSorts
 from .sorting import sorted_query
+from .way_choice import WayChoice, has_several_ways
 
 QUERIES_AT_ONCE_MAX = 32
 """The number of slots. Each running query may keep a view open, and the engine closes the oldest of too many."""
@@ -234,8 +235,10 @@ class LocalQueries:
             if self._replica_set.engine.is_one_tree and self._groups.cold_seeks.needs_keys():
                 await self._prefetch_seeks(groups, spec, until)
 
-            # 4. Read. `read_as_one` returns the same view, except that it presents the indexes of an `$or` as one.
-            steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
+            # 4. Read, through another index if the gateway allows that and it turns out to be cheaper.
+            read_plan = partial(steps_of, times=viewed.times, until=until)
+            choice = WayChoice(read=read_plan, view=view, viewed=viewed, spec=spec) if has_several_ways(spec) else None
+            steps = read_plan(view, groups, spec) if choice is None else choice.run()
             try:
                 result = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
             finally:
@@ -245,6 +248,8 @@ class LocalQueries:
             raise
 
         found, counts = (result, NO_COUNTS) if isinstance(result, NodeMatches) else matches_and_counts(result)
+        if choice is not None:
+            found = choice.reported(found)
         if spec.source is not planned.source:  # `refined` has narrowed the ranges
             found = found._replace(is_narrowed=True)
         return self._answer(viewed.selected, found, counts, read.slices)
@@ -423,7 +428,11 @@ def steps_of(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
 ) -> Sliced[NodeMatches | NodeCounts | NodeAggregate]:
     """Choose the computation that reads the view for this kind of query. It runs only when the caller advances it."""
-    is_listing = spec.result.aggregate is None and spec.result.sorting is None and not spec.result.count_only
+    if spec.result.sorting is not None:
+        sort = sorted_query if spec.result.sorting.index is None else indexed_sort
+        return sort(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
+    view = read_as_one(view, spec.source)  # the same view, except that it presents the indexes of an `$or` as one
+    is_listing = spec.result.aggregate is None and not spec.result.count_only
     if is_listing:
         read = query_in_slices if spec.test.filter is None else filtered_query
         return read(view, groups, spec, times)
@@ -431,9 +440,6 @@ def steps_of(
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
         return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
-    if spec.result.sorting is not None:
-        sort = sorted_query if spec.result.sorting.index is None else indexed_sort
-        return sort(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
     if spec.source.index:
         return count_index(view, groups, spec, times)
     if spec.test.filter is not None:

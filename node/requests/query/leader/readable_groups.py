@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.node.cluster.replication.groups import Groups
 from ringhold.node.cluster.replication.pending import NotLeader
 from ringhold.node.cluster.replication.replicas import ReplicaSet
@@ -68,6 +69,11 @@ class ViewedGroups(Struct, frozen=True):
     """The ids of the indexes that have no gaps (refinements.py)."""
     scalar_fields: Collection[frozenset[int]] = (frozenset(),)
     """The indexed fields in which no record has had an array or NaN."""
+
+    def ready_index(self, index_id: int) -> IndexDefinition | None:
+        """The definition of an index, if it is ready in all groups."""
+        definitions = {outline.ready_definitions.get(index_id) if outline else None for outline in self.outlines}
+        return definitions.pop() if len(definitions) == 1 else None
 
 
 class GroupSelector:

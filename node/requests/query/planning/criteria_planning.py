@@ -16,8 +16,9 @@ from ringhold.api.errors import Reason, RingholdError, error_for, format_key
 from ringhold.api.limits import Limits, too_large
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ringhold.core.language.filters.conditions import And, ElementMatch, Or, paths_of
 from ringhold.core.language.filters.parsing import Filter, parse_filter
-from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES
+from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import positions
@@ -27,10 +28,13 @@ from ringhold.node.base.runtime.slices import with_pauses
 from ringhold.node.state.statemachine.catalog import READY
 from ringhold.node.state.statemachine.query_spec import (
     NO_INDEX,
+    RIVALS_MAX,
     IndexBranch,
     PageLimits,
     QuerySpec,
     RecordTest,
+    Rivals,
+    Sorting,
     Source,
     selected_entries,
 )
@@ -41,7 +45,17 @@ from ringhold.ring.topology import Topology, group_of_partition
 
 from .field_bounds import ANY_VALUE, WHOLE_RECORD, Scope, Values
 from .index_advice import NOT_NULL_ONLY_WITHOUT_SCAN, Unserved, named, needs_index, why_scanned
-from .index_choice import NO_ORDER, Access, Order, Ranking, excludes_null, own_path, parse_order, serves_not_null
+from .index_choice import (
+    NO_ORDER,
+    Access,
+    Order,
+    Ranking,
+    excludes_null,
+    has_all_records,
+    own_path,
+    parse_order,
+    serves_not_null,
+)
 from .index_unions import branches_of, has_branches, united_part
 from .plan_cache import FILTER_SHAPES_MAX, is_usual_text, ranked, serves_any_value
 from .plans import (
@@ -91,6 +105,7 @@ class QueryPlan(NamedTuple):
     hides_keys: bool
     why_no_index: Callable[[], Sliced[str]] | None = None
     sort: PlannedSort | None = None
+    rivals: Sequence[KnownIndex] = ()
 
 
 class Wanted(NamedTuple):
@@ -126,6 +141,11 @@ class Wanted(NamedTuple):
     def sorts_by_not_null(self) -> bool:
         return bool(self.order.fields) and excludes_null(self.order.fields[0], self.root)
 
+    @property
+    def has_values_first(self) -> bool:
+        """Whether an index may help a sort. Ascending, records without a value come first, so must be excluded."""
+        return self.order.descending or self.sorts_by_not_null
+
     def may_read_all(self, index: KnownIndex) -> bool:
         return self.user is None or self.user.allows(Right.READ, index.definition.prefix)
 
@@ -133,9 +153,8 @@ class Wanted(NamedTuple):
         return self.user is None or self.user.allows(Right.QUERY, index.definition.name.encode())
 
     def may_use(self, index: KnownIndex) -> bool:
-        """Whether an index has all the records, and may be queried. Those of 0.2.0 (FIRST_RULES) skip NaN."""
-        definition = index.definition
-        is_complete = self.criteria.prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
+        """Whether an index has all the records, and may be queried."""
+        is_complete = has_all_records(index.definition, self.criteria.prefix)
         chosen = self.choice if isinstance(self.choice, tuple) else (self.choice,)
         return is_complete and (self.choice is None or index.token_id in chosen) and self.may_query(index)
 
@@ -229,7 +248,9 @@ class CriteriaPlanning:
         planned = self._plan(wanted, chosen, catalog, 0 if is_settled and not assumed else catalog.version + 1)
         if shape is not None and isinstance(chosen, IndexChoice):
             self._remember(shape, chosen, planned, catalog)
-        return planned if sort is None else _with_sort(planned, sort)
+        if sort is not None:
+            planned = _with_sort(planned, sort)
+        return planned if chosen is None else _with_rivals(planned, self._wanted, catalog)
 
     def _lookup_shape(self) -> Hashable:
         """What decides the plan of an equality, besides the catalog and permissions. None if its plan is not cached."""
@@ -267,11 +288,8 @@ class CriteriaPlanning:
 
     @property
     def _may_sort_by_index(self) -> bool:
-        """Whether an index may help the sort. Ascending, records without a value come first, so must be excluded."""
         wanted = self._wanted
-        if not wanted.has_indexed_sorts or wanted.choice not in (None, SCAN):
-            return False
-        return wanted.order.descending or wanted.sorts_by_not_null
+        return wanted.has_indexed_sorts and wanted.choice in (None, SCAN) and wanted.has_values_first
 
     def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
         """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
@@ -380,9 +398,50 @@ def _with_sort(planned: QueryPlan, sort: PlannedSort) -> QueryPlan:
     """Add a sort to a plan. Its index only saves work, so the page tokens are those of a scan."""
     if (index := sort.sorting.index) is None:
         return planned._replace(sort=sort)
-    is_read_backwards = sort.sorting.descending != (0 in index.descending)
-    spec = planned.plan.spec.with_test(filter=planned.filter, once_last=is_read_backwards)
+    spec = planned.plan.spec.with_test(filter=planned.filter, once_last=index.is_read_backwards(sort.sorting))
     return planned._replace(plan=planned.plan._replace(spec=spec), access=None, choice=SCAN, sort=sort)
+
+
+def in_order_of_index(spec: QuerySpec, definition: IndexDefinition, sorting: Sorting, prefix: bytes) -> QuerySpec:
+    """A sort that reads its whole `sorting.index`, which has this definition."""
+    assert sorting.index is not None
+    spec = selected_part(spec, Access(definition, (ANY_VALUE,)), prefix)
+    return spec.with_test(once_last=sorting.index.is_read_backwards(sorting)).with_result(sorting=sorting)
+
+
+def _with_rivals(planned: QueryPlan, wanted: Wanted, catalog: KnownCatalog) -> QueryPlan:
+    """Name the indexes through which a leader may read the plan (leader/way_choice.py).
+
+    A leader's choice shows in `examined`. So an index with keys that the user may not read is named only if that number
+    is withheld anyway.
+    """
+    sort, root, prefix = planned.sort, planned.filter.root, wanted.criteria.prefix
+    is_sorted = sort is not None and sort.sorting.index is None
+    has_several_conditions = isinstance(root, And | Or | ElementMatch)
+    if not (has_several_conditions or is_sorted) or (sort is not None and not is_sorted):
+        return planned
+    covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(prefix)))
+    visible = list(filter(wanted.may_read_all, covering))
+    named: list[KnownIndex] = []
+    sort_index = 0
+    if sort and wanted.has_values_first and (best := best_sort_index(sort.sorting, visible, wanted.root, prefix)):
+        named, sort_index = [best[0]], best[0].id
+    if has_several_conditions:
+        names = {path[0] for path in paths_of(root)}
+        allowed = covering if planned.hides_keys else visible
+        named += [it for it in allowed if not names.isdisjoint(it.definition.fields[0].steps[0].member_names)]
+    if not named:
+        return planned
+    spec = planned.plan.spec
+    has_one_value = planned.access is not None and planned.access.whole_value is not None
+    rivals = Rivals(
+        indexes=list(dict.fromkeys([each.id for each in named[:RIVALS_MAX]])),
+        key_prefix=prefix,
+        groups=len(planned.plan.groups),
+        planned_value=(has_one_value and spec.source.before_keys) or b"",
+        sort_index=sort_index,
+    )
+    return planned._replace(plan=planned.plan._replace(spec=spec.with_test(rivals=rivals)), rivals=named)
 
 
 def _united_plan(wanted: Wanted, united: United, spec: QuerySpec, groups: Sequence[int]) -> QueryPlan:

@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeAlias
 from ringhold.api.errors import InvalidRequest
 from ringhold.core.language.filters.conditions import Compare, ElementMatch, Not, follows_from
 from ringhold.core.language.indexes.conversions import Conversion
-from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
+from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.indexes.time_zones import are_alike
 from ringhold.core.language.slicing import Sliced, per_slice
@@ -290,6 +290,11 @@ def serves_not_null(definition: IndexDefinition, root: Scope) -> bool:
     """Whether all matches are in an index unless it has gaps, which only its leaders know (index_gaps.py)."""
     first = definition.fields[0]
     return not definition.has_positions and excludes_null(first, root) and has_own_filter(definition, root)
+
+
+def has_all_records(definition: IndexDefinition, prefix: bytes) -> bool:
+    """Whether an index covers the records under a key prefix. Those of 0.2.0 (FIRST_RULES) skip NaN."""
+    return prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
 
 
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:

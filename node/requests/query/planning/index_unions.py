@@ -127,7 +127,7 @@ class UnionSearch:
 def branches_of(union: Sequence[ServedBranch]) -> Sliced[list[IndexBranch]]:
     branches = []
     for _, access, scope in union:
-        narrow = yield from _narrowed(access, scope)
+        narrow = yield from narrowed_access(access, scope)
         branches.append(
             IndexBranch(
                 index=access.definition.stored_name,
@@ -151,7 +151,7 @@ def united_part(spec: QuerySpec, branches: Sequence[IndexBranch], order: Order) 
     return spec.with_test(once=True, once_last=spec.source.descending)
 
 
-def _narrowed(access: Access, scope: Scope) -> Sliced[Access | None]:
+def narrowed_access(access: Access, scope: Scope) -> Sliced[Access | None]:
     """The part that has the records with one value in the last selected field. None if it is not smaller."""
     *leading, last = access.selected
     sole = None if last.are_points else (yield from sole_values_at(access.definition, len(leading), scope))

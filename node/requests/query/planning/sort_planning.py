@@ -123,18 +123,23 @@ def best_sort_index(
     sorting: Sorting, indexes: Sequence[KnownIndex], root: Scope, prefix: bytes
 ) -> tuple[KnownIndex, SortIndex] | None:
     """The index that gives the most leading sort fields (leader/indexed_sorts.py); None if none gives the first."""
+    found = [(each, index) for each in indexes if (index := sort_index_of(sorting, each.definition, root, prefix))]
+
+    def rank(candidate: tuple[KnownIndex, SortIndex]) -> tuple[int, int, int, str]:
+        definition = candidate[0].definition
+        return -candidate[1].shared_fields, -len(definition.prefix), len(definition.fields), definition.name
+
+    return min(found, key=rank, default=None)
+
+
+def sort_index_of(sorting: Sorting, definition: IndexDefinition, root: Scope, prefix: bytes) -> SortIndex | None:
+    """How an index gives the leading sort fields for the filter that `root` is the scope of. None if it does not."""
+    if not (shared := _shared_fields(sorting, definition)) or not has_own_filter(definition, root):
+        return None
     values = values_of(sorting.fields[0], root, descending=sorting.descending)
     if values is not None and (values.are_points or not values.has_null):
         return None  # an array then sorts by a selected element, which need not be its first entry
-
-    def rank(index: KnownIndex) -> tuple[int, int, int, str]:
-        definition = index.definition
-        return -_shared_fields(sorting, definition), -len(definition.prefix), len(definition.fields), definition.name
-
-    best = min((each for each in indexes if has_own_filter(each.definition, root)), key=rank, default=None)
-    if best is None or not (shared := _shared_fields(sorting, best.definition)):
-        return None
-    return best, SortIndex(prefix, len(best.definition.fields), shared, best.definition.descending)
+    return SortIndex(prefix, len(definition.fields), shared, definition.descending)
 
 
 def _shared_fields(sorting: Sorting, definition: IndexDefinition) -> int:

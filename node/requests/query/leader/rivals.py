@@ -1,0 +1,105 @@
+"""Finds the *rivals* of a plan: other ranges of entries in which each match has one (reading/shortcuts.py).
+
+The gateway only names the indexes that the user may query. The leader derives their ranges from its own catalog, and
+only when the plan has turned out to be costly. So a good plan pays nothing for them.
+"""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from ringhold.core.language.filters.conditions import Condition, Or, all_of, paths_of
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.slicing import Sliced
+from ringhold.node.state.statemachine.query_spec import Rivals
+from ringhold.node.state.storage.keyspace import Bounds
+
+from ..planning.field_bounds import WHOLE_RECORD
+from ..planning.index_choice import NO_ORDER, access_to, has_all_records
+from ..planning.index_unions import narrowed_access, parts_of
+from .narrowing import places_without_arrays
+from .readable_groups import ViewedGroups
+
+TRIES_MAX = 64
+"""The most pairs of an index and a part of the filter that are examined for one read (P12)."""
+
+
+class RivalIndex(Struct, frozen=True):
+    """An index that may serve, and the places of its fields that have had no arrays in the groups that are read."""
+
+    id: int
+    definition: IndexDefinition
+    single_places: Sequence[int]
+
+
+class Ranges(Struct, frozen=True):
+    """Ranges of a stored index."""
+
+    index: str
+    ranges: tuple[Bounds, ...]
+
+
+type Rival = Ranges | list[list[Rival]]
+"""Ranges that have all matches, or for an `$or` the rivals of each branch, of which it takes one per branch."""
+
+
+def usable_indexes(rivals: Rivals, viewed: ViewedGroups) -> list[RivalIndex]:
+    """Those of the named indexes that are ready in all groups, and have all records with the query's prefix.
+
+    A group with postponed index rows is not among the `viewed`, because the plan reads an index too.
+    """
+    return [
+        RivalIndex(index_id, definition, places_without_arrays(definition, index_id, viewed.array_fields))
+        for index_id in rivals.indexes
+        if (definition := viewed.ready_index(index_id)) and has_all_records(definition, rivals.key_prefix)
+    ]
+
+
+class RivalSearch:
+    """Derives the rivals of one query."""
+
+    def __init__(self, indexes: Sequence[RivalIndex]) -> None:
+        self._indexes = indexes
+        self._tries_left = TRIES_MAX
+
+    def of_filter(self, root: Condition) -> Sliced[list[Rival]]:
+        return self._of_parts([], parts_of(root))
+
+    def _of_parts(self, outer: Sequence[Condition], parts: Sequence[Condition]) -> Sliced[list[Rival]]:
+        """The rivals for the records that meet all conditions, in indexes that read a field of the `parts`."""
+        names = [{path[0] for path in paths_of(part)} for part in parts]
+        found: list[Rival] = []
+        for index in self._indexes:
+            fields = index.definition.fields
+            if any(not each.isdisjoint(field.steps[0].member_names) for each in names for field in fields):
+                found += yield from self._in_index(index, [*outer, *parts])
+            # Conditions on an array, as in `$all`, may be met by different elements. Each has its own entries.
+            of_first = [at for at, each in enumerate(names) if not each.isdisjoint(fields[0].steps[0].member_names)]
+            if len(of_first) > 1 and 0 not in index.single_places:
+                for chosen in of_first:
+                    kept = [part for at, part in enumerate(parts) if at == chosen or at not in of_first]
+                    found += yield from self._in_index(index, [*outer, *kept])
+        for place, part in enumerate(parts):
+            if isinstance(part, Or) and part.parts:
+                found += yield from self._of_branches([*outer, *parts[:place], *parts[place + 1 :]], part)
+        return found
+
+    def _of_branches(self, beside: Sequence[Condition], either: Or) -> Sliced[list[Rival]]:
+        branches = []
+        for branch in either.parts:
+            if self._tries_left <= 0 or not (rivals := (yield from self._of_parts(beside, parts_of(branch)))):
+                return []
+            branches.append(rivals)
+        return [branches]
+
+    def _in_index(self, index: RivalIndex, conditions: list[Condition]) -> Sliced[list[Ranges]]:
+        self._tries_left -= 1
+        if self._tries_left < 0:
+            return []
+        scope = WHOLE_RECORD.within(all_of(conditions))
+        access = yield from access_to(index.definition, scope, NO_ORDER)
+        if access is None or not access.is_bounded:  # a whole index may lack matches of `$ne: null`
+            return []
+        if len(access.selected) - 1 in index.single_places:
+            access = (yield from narrowed_access(access, scope)) or access
+        return [Ranges(index.definition.stored_name, tuple((yield from access.ranges_in_slices())))]
