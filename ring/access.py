@@ -94,7 +94,8 @@ PERMISSION_NAMES = {
 }
 """The permissions by their numbers in auth.proto."""
 KNOWN_PERMISSIONS = frozenset(Right)
-SCOPED_PERMISSIONS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
+KEY_PERMISSIONS = frozenset({Right.READ, Right.WRITE, Right.WATCH, Right.QUOTA})
+SCOPED_PERMISSIONS = KEY_PERMISSIONS | {Right.QUERY, Right.INDEX}
 
 
 @dataclass(frozen=True, slots=True)

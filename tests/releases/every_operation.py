@@ -164,7 +164,7 @@ OPERATIONS = {
     "rate_limiter": lambda c, k: [c.rate_limiter(k + "2", 1, 999).acquire(0) for _ in "12"] == [True, False],
     "views": lambda c, k: c.namespace("").with_codec("json").get(k).value == c.mapping(codec="json")[k],
     "recommission": lambda c, _: c.admin.recommission("node-1").epoch,
-    "role": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.READ, b"a"),))),
+    "role": lambda c, _: with_role(c, r.Role("some", (r.Grant(r.Right.READ, b"a/"),))),
     "user": with_user,
     "keep_ttl": lambda c, k: c.set(k, VALUE, ttl=999) and c.set(k, "new", keep_ttl=True) and c.get(k).ttl_s,
     "increment_ttl": lambda c, k: c.increment(k + "2", ttl=999) and c.get(k + "2").ttl_s,

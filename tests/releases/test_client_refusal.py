@@ -158,7 +158,7 @@ def test_a_user_who_may_only_write_is_served_at_the_minimum_level(release, tmp_p
     with running_nodes([node]), Client(node.grpc) as owner:
         admin_token = owner.admin.create_user("root", roles=["admin"])
         with Client(node.grpc, token=admin_token) as admin:
-            admin.admin.change_access(Role("writer", (Grant(Right.WRITE, b"k"),)))
+            admin.admin.change_access(Role("writer", (Grant(Right.WRITE, b"k"),)), require_separator=False)
             token = admin.admin.create_user("app", roles=["writer"])
         with Client(node.grpc, token=token) as client:
             assert client.set("k", "new")

@@ -160,6 +160,9 @@ def set_role(
     written_bytes_per_s_max: Annotated[
         int, option("--written-bytes-per-s-max N", "Bytes written per second, per user and node.", min=0)
     ] = 0,
+    no_separator: Annotated[
+        bool, option("--no-separator", "Accept a key prefix such as tenant1, which also covers tenant10.")
+    ] = False,
     force: Force = False,
 ) -> None:
     """Create a role, or replace its permissions and rate limits.
@@ -175,7 +178,7 @@ def set_role(
         changed = Role(name, parsed, requests_per_s_max, written_bytes_per_s_max)
     except InvalidAccessRules as error:
         raise UsageError(str(error)) from error
-    change(options, f"role {name} set", changed, force=force)
+    change(options, f"role {name} set", changed, force=force, require_separator=not no_separator)
 
 
 @role.subcommand("delete", "ringhold role delete shop")
@@ -236,7 +239,13 @@ class NoSuchName(CommandFailed):
 
 
 def change(
-    options: ClientOptions, what: str, operation: "AccessOperation", *, force: bool = False, if_exists: bool = False
+    options: ClientOptions,
+    what: str,
+    operation: "AccessOperation",
+    *,
+    force: bool = False,
+    if_exists: bool = False,
+    require_separator: bool = True,
 ) -> None:
     """Change the access rules. `what` says in words what was changed."""
     from ...client import DeleteAllUsers
@@ -249,7 +258,7 @@ def change(
             if not if_exists:
                 raise
             what = str(missing)  # the deletion is still sent, because the node that was asked may be behind
-        changed = client.admin.change_access(operation)
+        changed = client.admin.change_access(operation, require_separator=require_separator)
     show_change(options, what, changed)
 
 

@@ -5,7 +5,8 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from ringhold.core.language.arguments import Duration, Text, check_int, to_bytes, wrong_type
+from ringhold.core.language.arguments import Duration, Text, check_bool, check_int, to_bytes, wrong_type
+from ringhold.core.text.wording import worded
 from ringhold.ring.access import AccessOperation
 
 from ...errors import InDoubt, Overloaded, Unavailable
@@ -25,6 +26,7 @@ from .._core.access import (
     AccessList,
     access_list_of,
     change_access_request,
+    check_separators,
     new_token,
     token_operation,
     user_operation,
@@ -261,15 +263,23 @@ class Admin:
         """Returns all users, roles and tokens. Only administrators may call it."""
         return access_list_of(self._run(self._core.bulk_read(ListAccessRequest(), timeout)))
 
-    def change_access(self, *operations: AccessOperation, timeout: Duration | None = None) -> AccessChange:
+    def change_access(
+        self, *operations: AccessOperation, require_separator: bool = True, timeout: Duration | None = None
+    ) -> AccessChange:
         """Atomically creates, replaces and deletes users, roles and tokens.
 
         The call returns once the nodes enforce the new rules. See `change` for errors.
 
         The first user must have the `admin` role. Create it on the machine of a node, as the node's Unix user or as
         root.
+
+        Raises InvalidRequest if a role has a key prefix that ends in a letter or digit, because `tenant1` would also
+        cover `tenant10`. To grant such a prefix, pass `require_separator=False`.
         """
-        return self._run(self._core.change_access(change_access_request(operations), timeout))
+        request = change_access_request(operations)
+        if check_bool("require_separator", require_separator):
+            check_separators(operations, worded(python="pass require_separator=False", command="add --no-separator"))
+        return self._run(self._core.change_access(request, timeout))
 
     def create_user(self, name: str, *, roles: Iterable[str] = (), timeout: Duration | None = None) -> str:
         """Creates a user with a token, and returns the token. An existing user gets the new roles and another token."""

@@ -7,10 +7,11 @@ from hashlib import sha256
 from ringhold.core.host.real_time import real_time_s
 from ringhold.core.language.arguments import check_seconds, check_str, wrong_type
 from ringhold.core.wire.access import carried_operations_of, grants_of, message_of, role_of
-from ringhold.ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+from ringhold.ring.access import KEY_PERMISSIONS, AccessOperation, Grant, InvalidAccessRules, Role, Token, User
 
-from ...errors import InvalidRequest, Reason
+from ...errors import InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1 import auth_pb2
+from .call_rules import ends_in_word
 
 TOKEN_BYTES = 32
 TOKEN_PREFIX = "rh_"  # noqa: S105 - by which tools that search for leaked secrets recognise a token
@@ -106,6 +107,21 @@ def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.C
     request = auth_pb2.ChangeAccessRequest(operations=map(message_of, operations))
     carried_operations_of(request)  # raises if an operation is invalid
     return request
+
+
+def check_separators(operations: Iterable[AccessOperation], override: str) -> None:
+    """Refuses a role for the keys of `tenant1`, which would cover those of `tenant10`. `override` says how to mean it.
+
+    Nodes accept such a role, because stored ones, backups and standbys have them.
+    """
+    for grant in (grant for each in operations if isinstance(each, Role) for grant in each.grants):
+        if grant.right in KEY_PERMISSIONS and ends_in_word(prefix := grant.prefix):
+            raise InvalidRequest(
+                Reason.ARGUMENT_INVALID,
+                f"the permission {grant.right} for {format_key(prefix)} would also cover the records of "
+                f"{format_key(prefix + b'0')}: end the prefix with a separator, as in {format_key(prefix + b'/')}. To "
+                f"grant all keys that begin like that, {override}",
+            )
 
 
 def authenticated_user_of(answer: auth_pb2.WhoAmIResponse) -> AuthenticatedUser:

@@ -35,7 +35,7 @@ def test_mistakes_change_nothing(tmp_path):
 
         with Client([node.grpc], token=token) as client:
             before = client.admin.list_access()
-            assert ringhold("role set passing read").returncode == 0
+            assert ringhold("role set passing read:tenant1 --no-separator").returncode == 0
             for line in ("role delete passing", "role delete passing", "user delete nobody"):
                 assert ringhold(f"{line} --if-exists").returncode == 0
             for line, message in {
@@ -44,6 +44,7 @@ def test_mistakes_change_nothing(tmp_path):
                 "role delete nothing": "there is no role nothing",
                 "role set shop read,write:": "has an empty prefix",
                 "role set shop read:a/, write:a/": "would grant the prefix 'a/,'",
+                "role set shop read,write:tenant1": "begin like that, add --no-separator",
                 revoke: "no administrator would have a valid token",
             }.items():
                 refused = ringhold(line)

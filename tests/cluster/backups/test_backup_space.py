@@ -61,7 +61,7 @@ def test_nothing_is_deleted_on_a_full_disk(node, client, run, tmp_path):
 def test_nothing_is_deleted_if_the_access_rules_are_too_large_together(client, run, tmp_path):
     destination = backup.BackupDestination(tmp_path / "backups")
     grants = tuple(Grant(Right.READ, b"%01000d" % number) for number in range(550))
-    client.admin.change_access(Role("present", grants))
+    client.admin.change_access(Role("present", grants), require_separator=False)
     handmade_backup(destination, roles=[Role("archived", grants)])
     command = ("backup", "restore", str(destination), "--overwrite", "--yes", "--timeout", "60")
     ended = run(*command)

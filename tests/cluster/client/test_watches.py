@@ -28,7 +28,7 @@ def test_a_stream_ends_with_its_right_or_its_node(tmp_path: Path) -> None:
             root = first.admin.create_user("root", roles=["admin"])
         with Client(node.grpc, token=root) as admin, open_channel(node.grpc) as channel:
             kept = Grant(Right.WATCH, b"b"), Grant(Right.QUERY, b"i")
-            admin.admin.change_access(Role("r", (Grant(Right.WATCH, b"a"), *kept)))
+            admin.admin.change_access(Role("r", (Grant(Right.WATCH, b"a"), *kept)), require_separator=False)
             stub, request = kv_pb2_grpc.KVStub(channel), kv_pb2.WatchRequest(prefix=b"a")
             tokens = admin.admin.create_user("u", roles=["r"]), root
             streams = [stub.Watch(iter([request]), metadata=(("authorization", f"Bearer {each}"),)) for each in tokens]
@@ -39,7 +39,7 @@ def test_a_stream_ends_with_its_right_or_its_node(tmp_path: Path) -> None:
                 revoked, filtered = user.watch(prefix="a"), user.watch(index=("i", "x"))
                 with pytest.raises(AccessDenied):
                     user.watch("c")
-                admin.admin.change_access(Role("r", kept))
+                admin.admin.change_access(Role("r", kept), require_separator=False)
                 for key in ("a2", "b"):
                     admin.set(f"{key}{{tag}}", "v", {"i": "x"})
                 with pytest.raises(AccessDenied):

@@ -257,7 +257,10 @@ def test_queries_and_changes_of_access(served: Served) -> None:
     found = browser.get("query", index="n", type="number", where="parity=0", explain="on", **{"from": "1"}).text
     assert (re.findall(r"\bq\d\b", found), "Entries examined" in found) == (["q2"], True)
     assert "Route all partitions" in found
-    assert browser.post("access", action="put_role", name="q", rights="read,watch:q query").status == 303
+    role = {"action": "put_role", "name": "q", "rights": "read,watch:q query"}
+    assert "would also cover the records of 'q0'" in browser.post("access", **role).text
+    assert browser.post("access", **role, no_separator="on").status == 303
+    assert "omit the wildcard" in browser.post("indexes", name="q", prefix="q/*", fields="a").text
     assert browser.post("access", action="put_user", name="quinn", roles="q").status == 303
     created = browser.post("access", action="put_token", name="quinn", expires_in="1h")
     (token,) = re.findall(r"rh_\S+", browser.ask("GET", created.headers["Location"]).text)

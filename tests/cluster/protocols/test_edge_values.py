@@ -113,6 +113,7 @@ def store(client, name, edge):
     client.admin.change_access(
         Role(name, (Grant(Right.READ, edge.prefix),), edge.number, edge.number),
         Token(sha256(edge.text).digest(), "root", edge.number, edge.member[:DESCRIPTION_CHARACTERS_MAX]),
+        require_separator=False,
     )
 
 

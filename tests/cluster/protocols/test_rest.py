@@ -74,7 +74,10 @@ def test_a_certificate_names_the_user(tmp_path: Path) -> None:
     with running_nodes([node]):
         with Client(node.grpc, tls=Tls(folder / "ca.crt", folder / "alice.crt", folder / "alice.key")) as client:
             client.admin.change_access(
-                User("root", ("admin",)), Role("a", (Grant(Right.READ, b"a"),)), User("alice", ("a",))
+                User("root", ("admin",)),
+                Role("a", (Grant(Right.READ, b"a"),)),
+                User("alice", ("a",)),
+                require_separator=False,
             )
         allowed = Request(f"https://{node.http}/v1/scan?prefix=a", headers={"Origin": "https://app.example.com"})
         with urlopen(allowed, context=context) as answer:

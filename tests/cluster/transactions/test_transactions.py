@@ -125,7 +125,9 @@ def test_a_user_who_may_only_read_reads_at_one_instant(
     interface: NodeInterface, node: NodeProcess, client: Client
 ) -> None:
     """It can't write in either branch, or read other keys."""
-    client.admin.change_access(Role("reader", (Grant(Right.READ, b"a"), Grant(Right.READ, b"b"))))
+    client.admin.change_access(
+        Role("reader", (Grant(Right.READ, b"a"), Grant(Right.READ, b"b"))), require_separator=False
+    )
     with client_over(interface, node, token=client.admin.create_user("eve", roles=["reader"]), timeout=60) as reader:
         assert values(reader, "a", "b") == [b"10", b"10"]
         assert reader.transaction(lambda txn: txn.get("a").value + txn.get("b").value) == b"1010"

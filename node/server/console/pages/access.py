@@ -6,7 +6,13 @@ from typing import Final
 
 from aiohttp import web
 
-from ringhold.api.client._core.access import access_list_of, change_access_request, new_token, token_operation
+from ringhold.api.client._core.access import (
+    access_list_of,
+    change_access_request,
+    check_separators,
+    new_token,
+    token_operation,
+)
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2
 from ringhold.api.views.grants import parse_grants
@@ -109,6 +115,8 @@ async def change_access(visit: Visit) -> RenderedPage | web.Response:
             operation = operation_in_form(visit, token := new_token())
         except InvalidAccessRules as error:
             raise error_for(Reason.CHANGE_INVALID, str(error)) from error
+        if not visit.text("no_separator"):
+            check_separators((operation,), 'tick "No separator"')
         check_stays_signed_in(visit, operation)
         if not visit.text("replace") and (replaced := await replaced_by(visit, operation)):
             return await list_access(visit, replacement=(replaced, operation))

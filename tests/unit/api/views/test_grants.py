@@ -2,8 +2,8 @@
 
 import pytest
 
-from ringhold import Grant, Right, Role
-from ringhold.api.client._core.access import change_access_request
+from ringhold import Grant, InvalidRequest, Right, Role
+from ringhold.api.client._core.access import change_access_request, check_separators
 from ringhold.api.views.errors import UsageError
 from ringhold.api.views.grants import parse_grants
 
@@ -25,6 +25,17 @@ def test_the_advice_for_such_a_prefix_works() -> None:
         parse_grants("read:a/,")
     (operation,) = change_access_request((Role("reader", (Grant(Right.READ, b"a/,"),)),)).operations
     assert operation.put_role.grants[0].prefix == b"a/,"
+
+
+@pytest.mark.parametrize("right", ["read", "write", "watch", "quota"])
+def test_a_prefix_of_keys_needs_a_separator_and_one_of_index_names_does_not(right: str) -> None:
+    def check(*texts: str) -> None:
+        check_separators([Role("r", tuple(grant for text in texts for grant in parse_grants(text)))], "override")
+
+    check(right, *(f"{right}:tenant1{end}" for end in "/:_-.}"), "query,index:tenant1")
+    for prefix in "tenant1", "t/zoë":
+        with pytest.raises(InvalidRequest, match=f"would also cover the records of '{prefix}0'"):
+            check(f"{right}:a/", f"{right}:{prefix}")
 
 
 def test_a_pattern_is_not_taken_for_a_prefix() -> None:
