@@ -43,7 +43,7 @@ class NodeSettings:
     slow_request_s: float = 0.0
     memory: MemoryBudget = field(default_factory=MemoryBudget)
     counts_downtime: bool = False
-    """Whether log time includes the time for which the node was stopped. Only for a local directory."""
+    """Whether log time includes the time for which the node was stopped, if it is its cluster's only member."""
     heal_after_s: int = HEAL_AFTER_S_DEFAULT
     """The healing delay of a cluster that this node creates. Different only in the simulator."""
     feature_level_max: int = FEATURE_LEVEL

@@ -5,7 +5,6 @@ import random
 import secrets
 import socket
 from collections.abc import Callable
-from dataclasses import replace
 
 from ...core.text.addresses import is_loopback, parse_address
 from ...gossip.config import lan, local
@@ -69,7 +68,7 @@ def make_node(
     is_embedded: bool = False,
 ) -> RunningNode:
     """Compose the node with the real clock, network and disk."""
-    settings = replace(node_settings(config, opened.identity), counts_downtime=is_embedded)
+    settings = node_settings(config, opened.identity)
     rng = random.Random(secrets.randbits(128))
     logger = get_logger("node").bind(node=settings.node.name)
 
@@ -177,6 +176,7 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         processes=fitting_processes(config),
         bootstrap_expect=expected_founders(config, identity),
         is_standalone=config.is_standalone,
+        counts_downtime=config.is_standalone,
         partitions=config.partitions,
         replication_factor=config.replication_factor,
         reads=config.reads,

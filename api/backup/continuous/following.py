@@ -104,7 +104,7 @@ class StoredSnapshot(NamedTuple):
     segments: Sequence[RestorePointSegment]
 
     def time_at(self, taken: BeginInstantResponse) -> int:
-        """Estimates the time of a later snapshot by log time, which never jumps, and stands still without a leader."""
+        """Estimates the time of a later snapshot by log time, which ignores clock steps of running nodes."""
         pairs = zip(taken.partitions, self.segments, strict=True)
         return self.created_ms + max(now.log_time_ms - then.clock_ms for now, then in pairs)
 

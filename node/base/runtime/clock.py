@@ -1,4 +1,4 @@
-"""Clocks are injected: I/O code calls a `Clock`, pure code gets `now`. No decision depends on the wall clock (P7)."""
+"""Clocks are injected: I/O code calls a `Clock`, pure code gets `now`. P7 lists what depends on the wall clock."""
 
 import asyncio
 import time

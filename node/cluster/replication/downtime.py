@@ -1,4 +1,7 @@
-"""Advances the log time of a local directory by the time for which it was closed, so that TTLs follow real time.
+"""Advances the log time of a sole node by the time for which it was stopped, so that TTLs follow real time.
+
+Only a node without seeds and without peers does so, which includes that of a local directory. In a cluster, one wrong
+wall clock would expire the records of all replicas.
 
 The node stores the wall time together with a clock reading of each group. Both clocks then run at the same rate, so
 the row stays valid however the node ends. The stored time never goes back: while the system clock is behind it, a
@@ -75,7 +78,8 @@ class Downtime:
         self._origin_ms = max(wall_ms, counted_ms) - round(now * 1000)
         elapsed_ms = max(0, wall_ms - stored_ms)
         for group, _, term, log_time_ms in readings:
-            # The reading covers all entries of its term. A later term is a server's, whose TTLs would expire early.
+            # The reading covers all entries of its term. A run that has stored no row, such as one with peers,
+            # has left a later term, and its TTLs would expire early.
             replica = self._replicas[group]
             replica.adopt_clock_reading((group, replica.log.last_index, term, log_time_ms + elapsed_ms))
 

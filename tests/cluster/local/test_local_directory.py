@@ -34,7 +34,7 @@ from ringhold.core.host.interpreter import python_executable
 from ringhold.core.local.directories import NodeHandle
 from ringhold.core.local.locks import CLIENTS_FILE, GATE_FILE, LOG_FILE, is_locked
 from ringhold.gossip.http import PATH_PREFIX
-from ringhold.node.cluster.replication.downtime import WALL_CLOCK_KEY
+from ringhold.node.cluster.replication.downtime import LAG_KEY, WALL_CLOCK_KEY
 from ringhold.node.local.children import is_ready
 from ringhold.node.state.datadir.directory import DataDirectory, read_identity
 from ringhold.node.state.datadir.disk_space import SMALL_BALLAST_BYTES
@@ -138,9 +138,9 @@ def shift_stored_wall_time(path: Path, seconds: int) -> None:
 
 
 @contextmanager
-def serving(path: Path) -> Iterator[Client]:
+def serving(path: Path, *more: str) -> Iterator[Client]:
     address, http = (f"127.0.0.1:{port}" for port in free_ports(2))
-    options = ["--data-dir", str(path), "--grpc", address, "--http", http, "--stop-with-stdin"]
+    options = ["--data-dir", str(path), "--grpc", address, "--http", http, "--stop-with-stdin", *more]
     command = [sys.executable, "-P", "-m", "ringhold", "serve", *options]
     with subprocess.Popen(command, stdin=subprocess.PIPE), Client(address, timeout=60) as client:
         yield client
@@ -308,17 +308,32 @@ def test_the_next_call_restarts_a_killed_node_whose_ttls_have_run_on(tmp_path: P
         assert limiter.acquire(wait=0)
 
 
+@pytest.mark.long
+def test_ttls_run_on_while_a_sole_server_is_stopped(tmp_path: Path) -> None:
+    with serving(tmp_path, "--engine", "sqlite", "--partitions", "4") as client:
+        client.set("short", "v", ttl=600)
+        client.set("long", "v", ttl=7_200)
+    shift_stored_wall_time(tmp_path, -3_600)
+    with serving(tmp_path) as client:
+        assert not client.exists("short")
+        assert 3_400 < client.get("long").ttl_s < 3_600
+
+
 @pytest.mark.exhaustive
 def test_ttls_never_expire_early(tmp_path: Path) -> None:
-    """A clock that went backwards adds nothing, and neither does the time before a server ran on the directory."""
+    """A clock that went backwards adds nothing, and neither does a stored wall time from before a later run."""
     with Client.local(tmp_path, timeout=60) as client:
         client.set("k", "v", ttl=600)
     shift_stored_wall_time(tmp_path, 3_600)
     with Client.local(tmp_path, timeout=60) as client:
         assert 400 < client.get("k").ttl_s <= 600
-    shift_stored_wall_time(tmp_path, -3_600)
+    with closing(open_engine("sqlite", tmp_path / "engine")) as engine:
+        outdated = {key: engine.get(key) for key in (WALL_CLOCK_KEY, LAG_KEY)}
     with serving(tmp_path) as client:
         assert client.exists("k")
+    with closing(open_engine("sqlite", tmp_path / "engine")) as engine:
+        engine.write(WriteBatch(outdated))  # as after a run with peers
+    shift_stored_wall_time(tmp_path, -7_200)
     with Client.local(tmp_path, timeout=60) as client:
         assert 400 < client.get("k").ttl_s <= 600
 

@@ -1,4 +1,4 @@
-"""The stored wall time of a local directory. tests/cluster/local/test_local_directory.py checks its effect on TTLs."""
+"""The stored wall time of a sole node. tests/cluster/local/test_local_directory.py checks its effect on TTLs."""
 
 import pytest
 from support.raft_disk import GROUP
