@@ -6,13 +6,14 @@ from dataclasses import dataclass, field
 from threading import Lock
 
 from ...core.wire.batch_sizes import BatchSizes
+from ..bulk.existing_records import TOO_LARGE
 from ..client import Client
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse
 from .contents import ArchivedRecord
 from .restore_plans import RestorePlan
 from .retrier import PASSING_ERRORS, Retrier
-from .selection import BATCH_RECORDS, TOO_LARGE, missing_among
+from .selection import BATCH_RECORDS, missing_among
 from .workers import SEGMENTS_IN_FLIGHT, pause_work
 
 REJECTIONS_NAMED = 3

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from ...core.wire.restore_positions import TtlMode, position_in
+from ..bulk.existing_records import existing_records
 from ..client import Client
-from ..errors import InvalidRequest, Reason
 from ..limits import MIB
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedRecord, BackupInventory
@@ -14,12 +14,6 @@ from .contents import ArchivedRecord, BackupInventory
 BATCH_RECORDS = 1_000
 BATCH_BYTES = 1 * MIB
 """A batch ends with the record that reaches this size."""
-
-LOOKED_UP_MAX = 100
-"""Keys that are read at a time to learn whether they exist. Their values may be far larger than in the backup."""
-
-TOO_LARGE = (Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
-"""The reasons that mean that the nodes have lower limits than the defaults, so that a batch must be divided."""
 
 COPY_VERSION = 1
 """The version that a record restored under another key asks for. As it is the lowest, the partition gives a new one."""
@@ -108,13 +102,5 @@ def size_of(record: ArchivedRecord) -> int:
 
 def missing_among(client: Client, records: Sequence[BackupRecord]) -> list[BackupRecord]:
     """The records whose keys the cluster lacks. Raises RingholdError."""
-    if len(records) <= LOOKED_UP_MAX:
-        try:
-            found = client.get_many([each.key for each in records])
-        except InvalidRequest as error:
-            if len(records) == 1 or error.reason not in TOO_LARGE:
-                raise
-        else:
-            return [record for record, present in zip(records, found, strict=True) if present is None]
-    middle = len(records) // 2
-    return missing_among(client, records[:middle]) + missing_among(client, records[middle:])
+    found = existing_records(client, [each.key for each in records])
+    return [record for record, present in zip(records, found, strict=True) if present is None]

@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 from .errors import BulkError, ExportInterrupted, ExportStopped, ImportCounts, ImportStopped, InvalidOptions
-from .formats import Format, Quotes
+from .formats import ExtendedJson, Format, Quotes
 
 if TYPE_CHECKING:
     from .exporting import ExportCounts, export_file
@@ -29,6 +29,7 @@ __all__ = [
     "ExportCounts",
     "ExportInterrupted",
     "ExportStopped",
+    "ExtendedJson",
     "FileLayout",
     "Format",
     "ImportCounts",

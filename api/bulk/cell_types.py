@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable
-from datetime import datetime, time
+from datetime import UTC, datetime, time
 from typing import NamedTuple, Self
 from zoneinfo import ZoneInfo
 
@@ -132,7 +132,7 @@ def date_text(text: str, pattern: str | None) -> str:
 
 
 def datetime_text(text: str, pattern: str | None, zone: ZoneInfo | None) -> str:
-    """The cell in ISO 8601 with an offset, because a declared index needs one."""
+    """The cell in ISO 8601 and UTC. A declared index needs an offset, and times sort as text only with the same."""
     moment = moment_of(text, pattern)
     if moment.tzinfo is None:
         if zone is None:
@@ -142,7 +142,10 @@ def datetime_text(text: str, pattern: str | None, zone: ZoneInfo | None) -> str:
             raise UnfitCell(f"occurs twice or never in {zone.key}, because the clocks change then")
     if (offset := moment.utcoffset()) and offset.total_seconds() % 60:
         raise UnfitCell("has an offset that is not in whole minutes")
-    return moment.isoformat()
+    try:
+        return moment.astimezone(UTC).isoformat()
+    except OverflowError as error:
+        raise UnfitCell("is outside of the years 1 to 9999 in UTC") from error
 
 
 def moment_of(text: str, pattern: str | None) -> datetime:

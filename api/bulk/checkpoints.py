@@ -13,7 +13,8 @@ from .errors import BulkError, InvalidOptions
 
 CHECKPOINT_BYTES_MAX = 1 * MIB
 
-RULES = {"the release": "2"}
+EXPORT_RULES = {"the release": "2"}
+IMPORT_RULES = {"the release": "3"}
 """Part of every task. Raise it when rows are read or written differently, so that no file is done half each way."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**63 - 1)]

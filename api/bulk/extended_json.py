@@ -1,106 +1,147 @@
-"""Tells which paths reach the values in a file of mongoexport. See docs/guide/migrating.md.
+"""Finds the objects of MongoDB's Extended JSON in a row, and converts them to plain JSON. See docs/guide/migrating.md.
 
-MongoDB's Extended JSON writes a date, a decimal or an ID as an object, such as `{"$date": "2026-01-31T12:00:00Z"}`. An
-import stores that *wrapper* as it is, so a filter on the field matches nothing, while one on `created.$date` works.
-One field can have several *forms*: mongoexport writes a date before 1970 as `{"$date": {"$numberLong": "-5"}}`.
+mongoexport writes a date, a decimal or an ID as a *wrapper*, such as `{"$date": "2026-01-31T12:00:00Z"}`. A filter on
+such a field matches nothing, so the user must choose between converting the wrappers and keeping them. The rules are
+those of the Extended JSON specification, version 2, for both its canonical and its relaxed format:
+https://github.com/mongodb/specifications/blob/master/source/extended-json/extended-json.md
 """
 
 import re
-from collections import defaultdict
+from base64 import b64decode
 from collections.abc import Iterable
+from datetime import datetime, timedelta
+from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
-from ...core.language.values.paths import PATH_NAMES_MAX, Path, path_text
-from ...core.text.listing import listed
-from .field_spellings import ROWS_EXAMINED_MAX
-from .rows import ImportWarnings, Row
+import msgspec
 
-NUMBERS = 'numbers, with an operand such as {"$numberDecimal": "5"}'
-CONTENTS: dict[Path, str] = {
-    ("$oid",): "IDs, with a string as the operand",
-    ("$date",): 'times, with an operand such as {"$date": "2026-01-31T12:00:00Z"}',
-    ("$date", "$numberLong"): 'milliseconds since 1970, with an operand such as {"$numberDecimal": "0"}',
-    ("$numberDecimal",): NUMBERS,
-    ("$numberDouble",): NUMBERS,
-    ("$numberInt",): NUMBERS,
-    ("$numberLong",): NUMBERS,
-    ("$uuid",): "UUIDs, with a string as the operand",
-    ("$binary", "base64"): "binary data and UUIDs, with their Base64 as the operand",
-    ("$timestamp", "t"): "seconds since 1970, with a number as the operand",
-}
-"""What the string or number in each form is, by the names that lead to it from the field."""
+from ...core.text.wording import worded
+from .iso_times import UTC_OFFSET, timestamp_text
+from .record_fields import ENCODER, EPOCH
+from .rows import BadRow, Row, RowError
 
-PLAIN: Path = ()
-"""The form of a value without a wrapper."""
+WRAPPER_NAMES = frozenset(
+    "$oid $symbol $numberInt $numberLong $numberDouble $numberDecimal $binary $uuid $code $timestamp "  # noqa: SIM905
+    "$regularExpression $dbPointer $date $minKey $maxKey $undefined".split()
+)
+"""An object with other names, also a DBRef with its `$ref` and `$id`, is an ordinary one."""
 
-WRAPPER_START = re.compile(rb'"[^"]{,100}+"\s*+:[\s\[]*+\{\s*+"\$\w++"\s*+:\s*+\{?')
-"""A name and the beginning of its wrapper. Searching a row for these is faster than walking through its fields."""
-
-FIELDS_MAX = 1_000
-PATHS_SHOWN_MAX = 20
-GUIDE = "docs/guide/migrating.md"
+OBJECT_ID = re.compile(r"[0-9a-fA-F]{24}")
+INTEGER = re.compile(r"-?[0-9]{1,19}")
+NUMBER = re.compile(r"-?[0-9]++(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,4})?")
+RFC_3339 = re.compile(r"[0-9]{4}(?:-[0-9]{2}){2}T[0-9]{2}(?::[0-9]{2}){2}(?:\.[0-9]{1,6})?(?:Z|[-+][0-9]{2}:?[0-9]{2})")
+UUID_SUBTYPES = ("4", "04")
+UUID_BYTES = 16
+SHOWN_CHARACTERS_MAX = 80
 
 
-class ExtendedJsonFields:
-    """Collects the forms of the fields of one file.
-
-    It examines the first rows, and any later one with a wrapper that it has not seen under that name.
-    """
-
-    def __init__(self) -> None:
-        self._forms: dict[Path, dict[Path, None]] = {}
-        self._seen: set[bytes] = set()
-
-    def examine(self, row: Row, number: int) -> None:
-        starts = WRAPPER_START.findall(row.value) if len(self._seen) < FIELDS_MAX else ()
-        if number <= ROWS_EXAMINED_MAX or not self._seen.issuperset(starts):
-            self._seen.update(starts)
-            self._collect(row.fields, (), 0)
-
-    def _collect(self, content: Any, field: Path, depth: int) -> None:
-        if content is None or depth > PATH_NAMES_MAX:
-            return
-        if isinstance(content, list):
-            for item in content:
-                self._collect(item, field, depth + 1)
-        elif (form := form_of(content)) is None:
-            for name, member in content.items():
-                self._collect(member, (*field, name), depth + 1)
-        elif field and (field in self._forms or form != PLAIN or len(self._forms) < FIELDS_MAX):
-            self._forms.setdefault(field, {})[form] = None
-
-    def report(self, warnings: ImportWarnings) -> None:
-        paths: defaultdict[str, list[Path]] = defaultdict(list)
-        for field, forms in self._forms.items():
-            for form in (form for form in forms if form != PLAIN):
-                paths[CONTENTS[form]].append((*field, *form))
-        if not paths:
-            return
-        warnings.note(
-            "MongoDB's dates, numbers and IDs are stored as the objects that the file has, so a filter on such a field "
-            f"matches nothing. Convert the file ({GUIDE}), or write these paths in queries and declared indexes:"
-        )
-        for contents, found in paths.items():
-            warnings.note(f"  {listed_paths(found)}: {contents}")
-        if mixed := [field for field, forms in self._forms.items() if len(forms) > 1]:
-            problem = f"the values of {listed_paths(mixed)} have several forms, and a path finds only one of them"
-            warnings.add("forms", f"{problem}; convert the file to query them together")
+def exact_number(text: str) -> float | Decimal:
+    """A float if that has the same digits, so that keys and index entries are those of a row without wrappers."""
+    return number if repr(number := float(text)) == text else Decimal(text)
 
 
-def form_of(content: Any) -> Path | None:
-    """The form of a value. None for an object that is no wrapper.
+DECODER = msgspec.json.Decoder(float_hook=exact_number)
 
-    >>> form_of({"$date": {"$numberLong": "-5"}}), form_of(5), form_of({"$ref": "users"})
-    (('$date', '$numberLong'), (), None)
-    """
-    if not isinstance(content, dict):
-        return PLAIN
-    if len(content) != 1:
+
+def first_wrapper(row: Row) -> dict[str, Any] | None:
+    """A wrapper in the row, if it has any. The row itself is never one."""
+    if b'"$' not in row.value and rb"\u0024" not in row.value:
         return None
-    ((name, inner),) = content.items()
-    forms = [(name, each) for each in inner] if isinstance(inner, dict) else [(name,)]
-    return next((form for form in forms if form in CONTENTS), None)
+    waiting = list(row.fields.values())
+    for content in waiting:
+        if isinstance(content, list):
+            waiting.extend(content)
+        elif isinstance(content, dict):
+            if not WRAPPER_NAMES.isdisjoint(content):
+                return content
+            waiting.extend(content.values())
+    return None
 
 
-def listed_paths(paths: Iterable[Path]) -> str:
-    return listed(list(map(path_text, paths)), PATHS_SHOWN_MAX)
+def choice_needed(row: Row, wrapper: dict[str, Any]) -> RowError:
+    convert, keep = (
+        worded(python=f'give the layout extended_json="{choice}"', command=f"add --extended-json {choice}")
+        for choice in ("convert", "keep")
+    )
+    return RowError(
+        f"line {row.line} has a {min(WRAPPER_NAMES.intersection(wrapper))} object of MongoDB's Extended JSON, which no "
+        f"filter on its field would match: {convert} to store plain JSON, or {keep} to store such objects as they are"
+    )
+
+
+def converted_row(row: Row) -> Row | BadRow:
+    """The row with plain values in place of its wrappers. All other numbers keep their digits."""
+    try:
+        fields = plain_members(DECODER.decode(row.value).items())
+        return Row(row.line, fields, ENCODER.encode(fields))
+    except RowError as error:
+        return BadRow(row.line, str(error))
+    except ValueError, ArithmeticError, RecursionError:
+        return BadRow(row.line, "it has a lone surrogate or a number that is out of range, or is nested too deeply")
+
+
+def plain_members(members: Iterable[tuple[str, Any]]) -> dict[str, Any]:
+    return {name: plain(member) for name, member in members}
+
+
+def plain(content: Any) -> Any:
+    """The value without wrappers. Raises RowError.
+
+    >>> plain([{"$date": {"$numberLong": "-1000"}}, {"$ref": "users", "$id": {"$numberInt": "7"}}])
+    ['1969-12-31T23:59:59+00:00', {'$ref': 'users', '$id': 7}]
+    """
+    if isinstance(content, list):
+        return list(map(plain, content))
+    if not isinstance(content, dict):
+        return content
+    if WRAPPER_NAMES.isdisjoint(content):
+        return plain_members(content.items())
+    try:
+        return unwrapped(content)
+    except RowError:
+        raise
+    except ValueError as error:
+        raise unfit(content, "is not valid in version 2 of Extended JSON") from error
+
+
+def unwrapped(wrapper: dict[str, Any]) -> Any:  # noqa: C901, PLR0912 - one case for each type
+    """Raises ValueError if the wrapper lacks a name, has a further one, or has a value of another type."""
+    match sorted(wrapper.items()):
+        case [("$oid", str(text))] if OBJECT_ID.fullmatch(text):
+            return text.lower()
+        case [("$numberInt" | "$numberLong", str(text))] if INTEGER.fullmatch(text):
+            return int(text)
+        case [("$numberDouble", str(text))] if NUMBER.fullmatch(text):
+            return exact_number(text)
+        case [("$numberDecimal", str(text))] if NUMBER.fullmatch(text):
+            return Decimal(text)
+        case [("$numberDouble" | "$numberDecimal", "NaN")] | [("$undefined", True)]:
+            return None
+        case [("$numberDouble" | "$numberDecimal", "Infinity" | "-Infinity")] | [("$minKey" | "$maxKey", 1)]:
+            raise unfit(wrapper, "has no equivalent in JSON: replace it in the file")
+        case [("$date", str(text))] if RFC_3339.fullmatch(text):
+            microseconds = (datetime.fromisoformat(text) - EPOCH) // timedelta(microseconds=1)
+            return timestamp_text(microseconds * 1_000) + UTC_OFFSET
+        case [("$date", {"$numberLong": _} as milliseconds)]:
+            return timestamp_text(unwrapped(milliseconds) * 1_000_000) + UTC_OFFSET
+        case [("$uuid", str(text))]:
+            return str(UUID(text))
+        case [("$binary", {"base64": str(text), "subType": str(subtype), **others})] if not others:
+            content = b64decode(text, validate=True)
+            return str(UUID(bytes=content)) if subtype in UUID_SUBTYPES and len(content) == UUID_BYTES else text
+        case [("$symbol" | "$code", str(text))]:
+            return text
+        case [("$code", str(text)), ("$scope", dict(scope))]:
+            return {"code": text, "scope": plain(scope)}
+        case (
+            [("$timestamp", {"t": int(), "i": int(), **others} as members)]
+            | [("$regularExpression", {"pattern": str(), "options": str(), **others} as members)]
+            | [("$dbPointer", {"$ref": str(), "$id": {"$oid": _}, **others} as members)]
+        ) if not others:
+            return plain_members(members.items())
+    raise ValueError("no type has this form")
+
+
+def unfit(wrapper: dict[str, Any], problem: str) -> RowError:
+    return RowError(f"{ENCODER.encode(wrapper).decode()[:SHOWN_CHARACTERS_MAX]!r} {problem}")

@@ -26,6 +26,13 @@ class Quotes(StrEnum):
     NONE = "none"
 
 
+class ExtendedJson(StrEnum):
+    """The value of `--extended-json`: whether MongoDB's objects, such as `{"$date": …}`, become plain JSON or stay."""
+
+    CONVERT = "convert"
+    KEEP = "keep"
+
+
 EXPORT_FORMATS = (Format.JSONL, Format.CSV, Format.PARQUET)
 EXTRAS = {Format.PARQUET: ("Parquet", "pyarrow"), Format.XLSX: ("A workbook", "openpyxl")}
 

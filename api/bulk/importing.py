@@ -4,7 +4,7 @@ import os
 import shutil
 import tempfile
 from collections.abc import Callable, Generator, Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from itertools import dropwhile
 from pathlib import Path
@@ -13,8 +13,8 @@ from typing import BinaryIO, NamedTuple
 from ...core.text.listing import count_text
 from ...core.text.wording import worded
 from ..client import Client
-from ..errors import RingholdError
-from .checkpoints import RULES, CheckpointFile, ImportPosition
+from ..errors import AccessDenied, InvalidRequest, RingholdError
+from .checkpoints import IMPORT_RULES, CheckpointFile, ImportPosition
 from .csv_rows import CsvTable
 from .errors import ImportCounts, ImportStopped, InvalidOptions
 from .formats import STANDARD_STREAM, Format
@@ -22,9 +22,19 @@ from .json_rows import json_rows
 from .layout import FileLayout
 from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
 from .record_fields import NOT_AN_EXPORT, exported_csv_record, exported_record
-from .repeated_keys import RepeatedKeys
+from .repeated_keys import Repeat, RepeatedKeys
 from .row_numbers import sparing_others
-from .rows import NUMBERING_ADVICE, BadRow, FieldMissing, ImportWarnings, NewRecord, Row, RowError, quoted_names
+from .rows import (
+    NUMBERING_ADVICE,
+    BadRow,
+    FieldMissing,
+    ImportWarnings,
+    NewRecord,
+    Row,
+    RowError,
+    overwrite_advice,
+    quoted_names,
+)
 from .table_records import TableRecords
 from .text_lines import TextLines
 
@@ -58,12 +68,16 @@ class BadLines:
     fields: tuple[str, ...] = ()
     fatal: str = ""
     duplicates: int = 0
+    replacing: set[int] = field(default_factory=set)
+    """The lines that would replace a record."""
     advice: str = ""
     """What to suggest if lines lack a key."""
 
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
         self.duplicates += row.is_duplicate
+        if row.would_replace:
+            self.replacing.add(row.line)
         self.fields = self.fields or row.fields
         if len(self.lines) <= self.allowed:
             self.show(row)
@@ -136,6 +150,7 @@ def import_file(
     *,
     resume: bool = False,
     bad_lines_max: int = 20,
+    overwrite: bool = False,
     allow_repeated_keys: bool = False,
     events: ImportEvents | None = None,
     stop: ImportStop | None = None,
@@ -145,15 +160,25 @@ def import_file(
     `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. A checkpoint is kept next
     to a regular file, and `resume` continues there. The counts are those of the whole file.
 
+    Without `overwrite`, a row is invalid if its key has a record with another value or other index entries. A row that
+    equals its record counts as stored, and can only extend its TTL. That check needs the `read` permission.
+
     It returns only if every row is stored or has expired, and otherwise raises ImportStopped: after `bad_lines_max`
-    invalid rows, or at the end if there were fewer, or if rows have the same key. With `allow_repeated_keys`, the last
-    row of a key wins.
+    invalid rows, or at the end if there were fewer, or if rows have the same key. With `allow_repeated_keys`, which
+    needs `overwrite`, the last row of a key wins.
 
     Before anything is stored it may raise InvalidOptions, another BulkError if the checkpoint can't be read, OSError if
     the file can't be opened, and RingholdError if no node responds.
     """
     if bad_lines_max < 1:
         raise InvalidOptions("--bad-lines-max is at least 1")
+    if allow_repeated_keys and not overwrite:
+        raise InvalidOptions(
+            worded(
+                python="allow_repeated_keys=True lets rows replace records, so it needs overwrite=True",
+                command="--allow-repeated-keys lets rows replace records, so it needs --overwrite",
+            )
+        )
     with ExitStack() as opened:
         if isinstance(file, str | os.PathLike):
             layout = (layout or FileLayout()).checked(os.fspath(file))
@@ -161,7 +186,9 @@ def import_file(
         else:
             layout = (layout or FileLayout()).checked(STANDARD_STREAM)
         events = events or ImportEvents()
-        run = ImportRun(client=client, source=file, layout=layout, bad_lines_max=bad_lines_max, events=events)
+        run = ImportRun(
+            client=client, source=file, layout=layout, bad_lines_max=bad_lines_max, overwrite=overwrite, events=events
+        )
         return run.run(stop or ImportStop(), resume=resume, allow_repeated_keys=allow_repeated_keys)
 
 
@@ -177,13 +204,21 @@ class ImportRun:
     """Imports `source`. Only a regular file has checkpoints."""
 
     def __init__(
-        self, *, client: Client, source: BinaryIO, layout: FileLayout, bad_lines_max: int, events: ImportEvents
+        self,
+        *,
+        client: Client,
+        source: BinaryIO,
+        layout: FileLayout,
+        bad_lines_max: int,
+        overwrite: bool,
+        events: ImportEvents,
     ) -> None:
         """Read the topology, and locate the checkpoint. Raises RingholdError."""
         topology = client.admin.topology()
         self._client = client
         self._source = source
         self._layout = layout
+        self._overwrite = overwrite
         self._leaders = [partition.leader for partition in topology.partitions] or [None]
         self._events = events
         self._bad = BadLines(bad_lines_max, events.bad_line, advice=f"; {NUMBERING_ADVICE}" if layout.keys else "")
@@ -191,10 +226,10 @@ class ImportRun:
         self._checkpoint: CheckpointFile[ImportPosition] | None = None
         if file := regular_path_of(source):
             status = os.fstat(source.fileno())
-            task = RULES | {
+            task = IMPORT_RULES | {
                 "the cluster": topology.cluster_id,
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
-                "one of the options": repr(layout),
+                "one of the options": repr((layout, overwrite)),
             }
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)
@@ -212,36 +247,57 @@ class ImportRun:
         with closing(RepeatedKeys()) as keys:
             # A resumed import reads the file from its start, so it sees all keys.
             with closing(records_of(self._source, self._layout, warnings)) as records:
-                end = self._load(records if self._layout.number_rows else keys.observe(records), stop)
+                end = self._load(records if self._layout.number_rows else keys.observe(records), keys, stop)
             self._change_checkpoint(CheckpointFile.remove)
             replaced, problem = self._count_repeats(keys)
         counts = ImportCounts(end.stored, min(end.stored, replaced), end.bad_lines)
         counts.expired = end.expired
         problems = [problem] if problem and not allow_repeated_keys else []
+        problems += self._replacing_problems(keys)
         if end.bad_lines or problems:
             raise self._incomplete(counts, problems)
         return counts
 
     def _count_repeats(self, keys: RepeatedKeys) -> tuple[int, str]:
         """The number of replaced rows, and the problem to report unless repeated keys are allowed."""
-        option = worded(python="pass allow_repeated_keys=True", command="add --allow-repeated-keys")
-        allow = f"{option} to keep the last row of each key"
         try:
             count, first = keys.count(set(self._bad.lines))
         except OSError as error:
             problem = f"repeated keys are not counted, because the temporary directory can't be used: {error.strerror}"
             self._events.warning(problem)
-            return 0, f"rows may have replaced each other: set TMPDIR to a directory with free space, or {allow}"
+            return (
+                0,
+                f"rows may have replaced each other: set TMPDIR to a directory with free space, or {allowing_advice()}",
+            )
         if first is None:
             return 0, ""
         rows = "1 row was" if count == 1 else f"{count} rows were"
+        return count, f"{rows} replaced by a later one with the same key {self._repeat_advice(first)}"
+
+    def _replacing_problems(self, keys: RepeatedKeys) -> list[str]:
+        """What to do about rows that would replace a record. It may be that of an earlier row of the file."""
+        replacing = self._bad.replacing
+        if not replacing:
+            return []
+        count, first = 0, None
+        with suppress(OSError):  # `_count_repeats` reports it; this only chooses the advice
+            count, first = keys.count(set(self._bad.lines) - replacing, among=replacing)
+        problems = []
+        if first is not None:
+            problems.append(f"rows have the same key {self._repeat_advice(first)}")
+        if count < len(replacing):
+            own_prefix = worded(python="give the layout a prefix of its own", command="give it a --prefix of its own")
+            table = f"; if the file is another table, {own_prefix}" if self._layout.is_table else ""
+            problems.append(f"existing records differ from their rows: {overwrite_advice()}{table}")
+        return problems
+
+    def _repeat_advice(self, first: Repeat) -> str:
         other_keys = worded(
             python="add a field to the layout's keys, use number_rows=True",
             command="name a further --key, use --number-rows",
         )
-        remedy = f"{other_keys}, or {allow}" if self._layout.keys else allow
-        example = f"line {first.line} has the key of line {first.earlier}"
-        return count, f"{rows} replaced by a later one with the same key ({example}): {remedy}"
+        remedy = f"{other_keys}, or {allowing_advice()}" if self._layout.keys else allowing_advice()
+        return f"(line {first.line} has the key of line {first.earlier}): {remedy}"
 
     def _incomplete(self, counts: ImportCounts, problems: list[str]) -> ImportStopped:
         """The error of an import that has read the whole file. `problems` are those other than bad lines."""
@@ -254,22 +310,31 @@ class ImportRun:
         stopped.is_for_duplicates = not problems and bad.duplicates == counts.bad_lines
         return stopped
 
-    def _load(self, records: Iterator[NewRecord | BadRow], stop: ImportStop) -> ImportPosition:
+    def _load(self, records: Iterator[NewRecord | BadRow], keys: RepeatedKeys, stop: ImportStop) -> ImportPosition:
         bad = self._bad
         remaining: Iterator[NewRecord | BadRow] = dropwhile(lambda record: record.line <= self._start.line, records)
         if self._layout.number_rows:
-            remaining = sparing_others(self._client, self._layout.prefix, remaining, is_resumed=bool(self._start.line))
+            remaining = sparing_others(
+                self._client,
+                self._layout.prefix,
+                remaining,
+                is_resumed=bool(self._start.line),
+                overwrite=self._overwrite,
+            )
+        elif not self._overwrite:
+            remaining = if_readable(self._client, remaining)
         loader = Loader(
             client=self._client,
             leaders=self._leaders,
             on_rejected=bad.report,
             on_complete=self._save,
             is_aborted=lambda: stop.requests > 1,
+            overwrite=self._overwrite,
         )
         with loader, stop.storing(remaining) as until_stopped:
             line = load_records(until_stopped, loader, bad, self._events.progress)
             if loader.error or stop.requests or bad.fatal or bad.is_limit_reached:
-                raise self._stopped(loader, line, is_requested=bool(stop.requests) and not loader.error)
+                raise self._stopped(loader, line, keys, is_requested=bool(stop.requests) and not loader.error)
         return self._position(line, loader.stored, loader.expired)
 
     def _position(self, line: int, stored: int, expired: int) -> ImportPosition:
@@ -293,7 +358,7 @@ class ImportRun:
             self._events.note(f"can't write {self._checkpoint.path}, so --resume will not work: {error.strerror}")
             self._checkpoint = None
 
-    def _stopped(self, loader: Loader, line: int, *, is_requested: bool) -> ImportStopped:
+    def _stopped(self, loader: Loader, line: int, keys: RepeatedKeys, *, is_requested: bool) -> ImportStopped:
         reason = loader.error or ("interrupted" if is_requested else self._bad.fatal or self._bad.stop_reason())
         if self._checkpoint is not None and self._saved.line and not self._bad.fatal:
             result = f"{partial_result_text(loader, line)}; add --resume to continue after line {self._saved.line}"
@@ -301,12 +366,38 @@ class ImportRun:
             result = f"{partial_result_text(loader, line)}; it is safe to repeat the import"
         else:
             result = "nothing was stored"
-        stopped = ImportStopped(f"{reason}; {result}")
+        stopped = ImportStopped("; ".join([str(reason), *self._replacing_problems(keys), result]))
         stopped.error, stopped.is_requested, stopped.stored = loader.error, is_requested, loader.stored
         is_for_lines = not (loader.error or is_requested or self._bad.fatal)
         stopped.is_for_duplicates = is_for_lines and self._bad.duplicates == len(self._bad.lines)
         stopped.not_stored, stopped.unknown = sorted(loader.not_stored), sorted(loader.unknown)
         return stopped
+
+
+def allowing_advice() -> str:
+    options = worded(
+        python="pass allow_repeated_keys=True and overwrite=True", command="add --allow-repeated-keys --overwrite"
+    )
+    return f"{options} to keep the last row of each key"
+
+
+def if_readable(client: Client, rows: Iterator[NewRecord | BadRow]) -> Iterator[NewRecord | BadRow]:
+    """Yield the rows, or raise AccessDenied if the user may not read the first key.
+
+    Otherwise such a user's import would succeed at first, and fail only when it is repeated or resumed.
+    """
+    for row in rows:
+        if isinstance(row, BadRow):
+            yield row
+            continue
+        try:
+            with suppress(InvalidRequest):  # the write reports such a key as a bad line
+                client.exists(row.key)
+        except AccessDenied as error:
+            advice = f"an import reads in order to keep records that differ from their rows; {overwrite_advice()}"
+            raise AccessDenied(error.reason, f"{error.message}: {advice}", error.details) from error
+        yield row
+        yield from rows
 
 
 def load_records(
@@ -325,7 +416,7 @@ def load_records(
                 break
     except RowError as error:
         bad.fatal = str(error)
-    except RingholdError as error:  # of `sparing_others`
+    except RingholdError as error:  # of `sparing_others` or `if_readable`
         loader.error = loader.error or error
     loader.end_window(line)
     loader.wait_for_answers()

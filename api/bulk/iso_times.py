@@ -1,6 +1,6 @@
 """Writes dates, times and durations in ISO 8601, also those that Python's types can't hold."""
 
-from datetime import UTC, date, datetime, timedelta, tzinfo
+from datetime import date, timedelta
 
 NS_PER_S = 10**9
 S_PER_DAY = 86_400
@@ -8,7 +8,9 @@ DAYS_PER_400_YEARS = 146_097
 """The period of the Gregorian calendar."""
 
 FIRST_DAY = date(1970, 1, 1)
-FIRST_MOMENT = datetime(1970, 1, 1, tzinfo=UTC)
+
+UTC_OFFSET = "+00:00"
+"""An import stores all times with a zone in UTC, because times with different offsets do not sort as text."""
 
 
 def date_text(days: int) -> str:
@@ -36,23 +38,14 @@ def time_text(nanoseconds: int) -> str:
     return f"{text}.{fraction:09}".removesuffix("000") if fraction else text
 
 
-def timestamp_text(nanoseconds: int, zone: tzinfo | None) -> str:
-    """The time after the start of 1970, with the offset of `zone` if there is one.
+def timestamp_text(nanoseconds: int) -> str:
+    """The time after the start of 1970, without an offset.
 
-    >>> timestamp_text(1, UTC), timestamp_text(-NS_PER_S, None)
-    ('1970-01-01T00:00:00.000000001+00:00', '1969-12-31T23:59:59')
+    >>> timestamp_text(1), timestamp_text(-NS_PER_S)
+    ('1970-01-01T00:00:00.000000001', '1969-12-31T23:59:59')
     """
-    microseconds, extra_ns = divmod(nanoseconds, 1_000)
-    try:
-        moment = FIRST_MOMENT + timedelta(0, 0, microseconds)
-        moment = moment.replace(tzinfo=None) if zone is None else moment.astimezone(zone)
-    except OverflowError:  # outside of the years 1 to 9999, the time is given in UTC
-        days, time = divmod(nanoseconds, S_PER_DAY * NS_PER_S)
-        return f"{date_text(days)}T{time_text(time)}{'' if zone is None else '+00:00'}"
-    if not extra_ns:
-        return moment.isoformat()
-    text, end = moment.isoformat(timespec="microseconds"), len("1970-01-01T00:00:00.000000")
-    return f"{text[:end]}{extra_ns:03}{text[end:]}"
+    days, time = divmod(nanoseconds, S_PER_DAY * NS_PER_S)
+    return f"{date_text(days)}T{time_text(time)}"
 
 
 def duration_text(nanoseconds: int) -> str:

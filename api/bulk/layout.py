@@ -4,13 +4,13 @@ import io
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, Self, TypeAlias
+from typing import Literal, NamedTuple, Self, TypeAlias
 from zoneinfo import ZoneInfo
 
 from ...core.language.documents.json_forms import TypeName
 from .cell_types import ColumnType
 from .errors import InvalidOptions
-from .formats import Format, Quotes, format_of
+from .formats import ExtendedJson, Format, Quotes, format_of
 
 EXPORT_FIELDS = ("key", "value")
 """The fields that each row of an export has."""
@@ -50,7 +50,7 @@ class FileLayout:
     """How to read a file. Without `keys` or `number_rows` it is an export, which is stored as it is.
 
     With `keys`, the value of each record is its row as JSON, and its key is `prefix` and these fields, joined with `/`.
-    With `number_rows`, the key is `prefix` and the number of the row, and no record with another value is replaced.
+    With `number_rows`, the key is `prefix` and the number of the row.
     Each of the `indexes` is `FIELD` or `FIELD:TYPE`. A field may be a dotted path. `trim` removes spaces around cells,
     `decimal_comma` reads numbers as 1.234,5 and `decimal_point` as 1,234.5. `time_zone` is for naive datetimes.
 
@@ -59,6 +59,8 @@ class FileLayout:
 
     `delimiter` is the character between the cells of CSV. `columns` are the names for a CSV file or a sheet that has no
     header, so that its first row is imported too. `header_line` is the number of the header's line, from 1.
+
+    A file with the objects of MongoDB's Extended JSON needs `extended_json`: "convert" for plain JSON, or "keep".
 
     What is None follows from the file, or the import is refused. An import is resumed only with the same layout.
     """
@@ -81,6 +83,7 @@ class FileLayout:
     delimiter: str | None = None
     columns: Sequence[str] = ()
     header_line: int | None = None
+    extended_json: ExtendedJson | Literal["convert", "keep"] | None = None
 
     def checked(self, file: str) -> Self:
         """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
@@ -96,6 +99,10 @@ class FileLayout:
             raise InvalidOptions("--quotes is for CSV files")
         if self.sheet is not None and form is not Format.XLSX:
             raise InvalidOptions("--sheet is for xlsx files")
+        if self.extended_json not in (None, *ExtendedJson):
+            raise InvalidOptions(f"--extended-json is convert or keep, not {self.extended_json!r}")
+        if self.extended_json and form in (Format.CSV, Format.XLSX):
+            raise InvalidOptions("--extended-json is for JSON and Parquet files")
         try:
             io.TextIOWrapper(io.BytesIO(), self.encoding or "utf-8").close()
         except LookupError as error:
@@ -109,6 +116,7 @@ class FileLayout:
         keys, indexes = list(dict.fromkeys(self.keys)), list(dict.fromkeys(self.indexes))
         quotes = self.quotes and Quotes(self.quotes)
         checked = replace(self, form=form, keys=keys, indexes=indexes, quotes=quotes, types=types, nulls=nulls)
+        checked = replace(checked, extended_json=self.extended_json and ExtendedJson(self.extended_json))
         return replace(checked, delimiter=self._checked_delimiter(form), columns=self._checked_columns(form))
 
     def _checked_delimiter(self, form: Format) -> str | None:
@@ -154,6 +162,7 @@ class FileLayout:
             "--decimal-comma": self.decimal_comma,
             "--decimal-point": self.decimal_point,
             "--time-zone": self.time_zone,
+            "--extended-json": self.extended_json,
             "a workbook": form is Format.XLSX,
         }
         for name in (name for name, is_given in for_tables.items() if is_given and not self.is_table):

@@ -3,24 +3,38 @@
 Records are collected by partition, because the work of the nodes depends on the number of commands and log entries more
 than on their size. A *window* is a run of consecutive rows. At its end all collected records are sent, so that each
 window is complete soon, and an import can be resumed after the last complete one.
+
+Unless the import overwrites, each row is written on the condition that its key is free. Only the keys that turn out
+to be taken are read, so a first import reads nothing, and no concurrent write is lost between a check and a write.
 """
 
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import chain, zip_longest
+from math import inf
 from typing import Self
 
 from ...core.wire.batch_sizes import BatchSizes
 from ...core.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...ring.hashing import partition_of
-from ..client import Client, RequestOutcome, Set
+from ..client import Client, Record, RequestOutcome, Set
 from ..client import OperationResult as Result
 from ..client.operations import literal_ttl
-from ..errors import DuplicateValue, InDoubt, InvalidRequest, Reason, RingholdError, error_for
+from ..errors import (
+    ConditionNotMet,
+    DuplicateValue,
+    InDoubt,
+    InvalidRequest,
+    Reason,
+    RingholdError,
+    error_for,
+    format_key,
+)
 from ..limits import MIB
+from .existing_records import existing_records
 from .rows import BadRow, NewRecord
 
 BATCH_RECORDS_MAX = 10 * MUTATIONS_PER_COMMAND_MAX
@@ -43,7 +57,7 @@ ABORT_CHECK_INTERVAL_S = 0.2
 EXPIRED = 0
 """The result of a row that was not sent because it has expired. No record has this version."""
 
-REJECTIONS = (InvalidRequest, DuplicateValue)
+REJECTIONS = (InvalidRequest, DuplicateValue, ConditionNotMet)
 """The errors that concern only their row, so that the import goes on."""
 
 SLOW_CLUSTER_REASONS = (Reason.TIMED_OUT, Reason.OVERLOADED, Reason.NO_QUORUM, Reason.LOCKED)
@@ -81,12 +95,12 @@ class ImportBatch:
 
 
 class Loader:
-    """Stores records concurrently. The last of several records with the same key wins.
+    """Stores records concurrently. With `overwrite`, the last of several records with the same key wins.
 
-    `leaders` are the leaders of all partitions. `on_rejected` gets each record that the cluster rejects as invalid or
-    as a duplicate. `on_complete` gets a line and the numbers of stored and of expired records, when all up to that
-    line are one of these or rejected. `error` is the first with another cause; after it nothing more is sent. Once
-    `is_aborted` returns True, no answer is awaited. After `wait_for_answers`, each line is counted in `stored` or
+    `leaders` are the leaders of all partitions. `on_rejected` gets each record that is invalid, is a duplicate, or
+    would replace another. `on_complete` gets a line and the numbers of stored and of expired records, when all up to
+    that line are one of these or rejected. `error` is the first with another cause; after it nothing more is sent.
+    Once `is_aborted` returns True, no answer is awaited. After `wait_for_answers`, each line is counted in `stored` or
     `expired`, rejected, or in `not_stored` or `unknown`.
     """
 
@@ -98,13 +112,16 @@ class Loader:
         on_rejected: Callable[[BadRow], None],
         on_complete: Callable[[int, int, int], None],
         is_aborted: Callable[[], bool] = lambda: False,
+        overwrite: bool = False,
     ) -> None:
         self._leaders = leaders
         self._on_rejected = on_rejected
         self._on_complete = on_complete
         self._is_aborted = is_aborted
         self._sizes = BatchSizes(records_max=BATCH_RECORDS_MAX, slots_max=BATCHES_IN_FLIGHT_MAX)
-        self._batches = BatchStore(client=client, partitions=len(leaders), sizes=self._sizes, is_aborted=is_aborted)
+        self._batches = BatchStore(
+            client=client, partitions=len(leaders), sizes=self._sizes, is_aborted=is_aborted, overwrite=overwrite
+        )
         self._threads = ThreadPoolExecutor(BATCHES_IN_FLIGHT_MAX, "import")
         self._window = ImportWindow(WINDOW_RECORDS_MIN)
         self._ended_windows: deque[ImportWindow] = deque()
@@ -197,9 +214,16 @@ class Loader:
 
     def _record_failure(self, window: ImportWindow, record: NewRecord, error: RingholdError) -> None:
         if isinstance(error, REJECTIONS):
-            is_duplicate = isinstance(error, DuplicateValue)
             window.rejected += 1
-            self._on_rejected(BadRow(record.line, error.message, key=record.key, is_duplicate=is_duplicate))
+            self._on_rejected(
+                BadRow(
+                    record.line,
+                    error.message,
+                    key=record.key,
+                    is_duplicate=isinstance(error, DuplicateValue),
+                    would_replace=isinstance(error, ConditionNotMet),
+                )
+            )
         else:
             self.error = self.error or error
             (self.unknown if isinstance(error, InDoubt) else self.not_stored).append(record.line)
@@ -212,7 +236,10 @@ class BatchStore:
     again only if it was aborted.
     """
 
-    def __init__(self, *, client: Client, partitions: int, sizes: BatchSizes, is_aborted: Callable[[], bool]) -> None:
+    def __init__(
+        self, *, client: Client, partitions: int, sizes: BatchSizes, is_aborted: Callable[[], bool], overwrite: bool
+    ) -> None:
+        self._overwrite = overwrite
         self._client = client
         self._partitions = partitions
         self._sizes = sizes
@@ -229,15 +256,20 @@ class BatchStore:
                 if self._unsent_error is not None:
                     return results + [self._unsent_error] * (len(records) - len(results))
                 part = records[len(results) : len(results) + size]
-                outcomes = list(store_batch(self._client, part))
+                outcomes = list(store_batch(self._client, part, overwrite=self._overwrite))
                 if any(map(is_too_slow, outcomes)):
                     self._sizes.shrink(len(part))
                     self._settle(part, outcomes)
+                unwritten = self._compare(part, outcomes)
             errors = [each for each in outcomes if isinstance(each, RingholdError) and not isinstance(each, REJECTIONS)]
             if errors and attempts > 1 and all(each.reason in SLOW_CLUSTER_REASONS for each in errors):
                 self._retry(part, outcomes, attempts - 1)
             elif errors:
                 self._give_up(errors[0])
+            if unwritten and attempts > 1:
+                outcomes_again = self.store(list(unwritten.values()), attempts - 1)
+                for place, outcome in zip(unwritten, outcomes_again, strict=True):
+                    outcomes[place] = outcome
             results += outcomes
         return results
 
@@ -260,6 +292,31 @@ class BatchStore:
                 for place, result in zip(places, resolution.results, strict=True):
                     outcomes[place] = result.error or result.version
 
+    def _compare(self, part: Sequence[NewRecord], outcomes: list[Result]) -> dict[int, NewRecord]:
+        """Counts a row whose key was taken as stored if that record equals it, and otherwise says what differs.
+
+        Returns the rows to send again, by their places: their record has vanished since, or would expire before them.
+        """
+        taken = deque(place for place, each in enumerate(outcomes) if isinstance(each, ConditionNotMet))
+        unwritten: dict[int, NewRecord] = {}
+        try:
+            for present in existing_records(self._client, [part[place].key for place in taken]) if taken else ():
+                place = taken.popleft()
+                row = part[place]
+                if present is None:
+                    unwritten[place] = replace(row, if_version=None)
+                elif difference := difference_of(row, present):
+                    problem = f"it would replace the record {format_key(row.key)}, which has {difference}"
+                    outcomes[place] = error_for(Reason.CONDITION_NOT_MET, problem)
+                elif outlives(row, present):
+                    unwritten[place] = replace(row, if_version=present.version)
+                else:
+                    outcomes[place] = present.version
+        except RingholdError as error:
+            for place in taken:
+                outcomes[place] = error
+        return unwritten
+
     def _retry(self, part: Sequence[NewRecord], outcomes: list[Result], attempts: int) -> None:
         """Sends the rows again that were not applied, and replaces their outcomes."""
         failed = [place for place, outcome in enumerate(outcomes) if is_too_slow(outcome)]
@@ -279,18 +336,38 @@ class BatchStore:
         self._unsent_error = self._unsent_error or cause
 
 
+def difference_of(row: NewRecord, present: Record) -> str:
+    """What the record has instead of the row's content, or "". The order of the index entries does not matter."""
+    if row.value != present.value:
+        return "another value"
+    wanted, found = ({name: set(values) for name, values in each.indexes.items() if values} for each in (row, present))
+    return "" if wanted == found else "other index entries"
+
+
+def outlives(row: NewRecord, present: Record) -> bool:
+    ttl_s = row.ttl_at(time.time())
+    return (inf if ttl_s is None else ttl_s) > (present.ttl_s or inf)
+
+
 def is_too_slow(result: Result) -> bool:
     return isinstance(result, RingholdError) and (isinstance(result, InDoubt) or result.reason in SLOW_CLUSTER_REASONS)
 
 
-def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result]:
+def store_batch(client: Client, records: Sequence[NewRecord], *, overwrite: bool) -> Sequence[Result]:
     """The result of each record. If the whole batch is rejected, it is split until the invalid record is found."""
     if len(records) == 1:
-        return [store_one(client, records[0])]
+        return [store_one(client, records[0], overwrite=overwrite)]
     now_s = time.time()  # not when the row was read: it may have waited for a pipe or for the cluster since
     ttls = [record.ttl_at(now_s) for record in records]
     writes = [
-        Set(it.key, it.value, it.indexes, ttl=literal_ttl(ttl_s), if_absent=it.if_absent)
+        Set(
+            it.key,
+            it.value,
+            it.indexes,
+            ttl=literal_ttl(ttl_s),
+            if_absent=not (overwrite or it.if_version),
+            if_version=it.if_version,
+        )
         for it, ttl_s in zip(records, ttls, strict=True)
         if ttl_s != 0
     ]
@@ -298,7 +375,8 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
         answers = iter(client.batch(writes, raise_on_error=False) if writes else ())
     except InvalidRequest:
         middle = len(records) // 2
-        return [*store_batch(client, records[:middle]), *store_batch(client, records[middle:])]
+        halves = records[:middle], records[middle:]
+        return [result for half in halves for result in store_batch(client, half, overwrite=overwrite)]
     except RingholdError as error:
         return [error] * len(records)
     results = [EXPIRED if ttl_s == 0 else next(answers) for ttl_s in ttls]
@@ -307,15 +385,22 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
         for place, record in enumerate(records):
             # Only the last row of a key may be repeated: an earlier one would overwrite it.
             if isinstance(results[place], InvalidRequest) and last_lines[record.key] == record.line:
-                results[place] = store_one(client, record)
+                results[place] = store_one(client, record, overwrite=overwrite)
     return results
 
 
-def store_one(client: Client, record: NewRecord) -> Result:
+def store_one(client: Client, record: NewRecord, *, overwrite: bool) -> Result:
     if (ttl_s := record.ttl_at(time.time())) == 0:
         return EXPIRED
     try:
-        return client.set(record.key, record.value, record.indexes, ttl=literal_ttl(ttl_s), if_absent=record.if_absent)
+        return client.set(
+            record.key,
+            record.value,
+            record.indexes,
+            ttl=literal_ttl(ttl_s),
+            if_absent=not (overwrite or record.if_version),
+            if_version=record.if_version,
+        )
     except RingholdError as error:
         return error
 

@@ -5,7 +5,6 @@ Times are read as numbers, because pyarrow converts neither nanoseconds nor year
 
 import struct
 from collections.abc import Callable
-from datetime import UTC, tzinfo
 from decimal import Decimal
 from itertools import accumulate, pairwise
 from math import isfinite, isnan
@@ -17,9 +16,9 @@ from pyarrow import types
 
 from ...core.language.documents.json_forms import json_bytes
 from .headers import column_names
-from .iso_times import date_text, duration_text, time_text, timestamp_text
+from .iso_times import UTC_OFFSET, date_text, duration_text, time_text, timestamp_text
 from .record_fields import ENCODER
-from .rows import RowError
+from .rows import RowError, decimal_text
 
 ITEMS_MAX = 4_000_000
 """The items of the lists in one column of one read. Each takes far more memory in Python than in Arrow."""
@@ -31,7 +30,7 @@ HALF_FLOAT_MAX = 65_504
 
 
 def json_cells(array: Any) -> list[Any]:
-    """The cells of an Arrow array. Types that JSON does not have become text. Raises RowError.
+    """The cells of an Arrow array. Decimals stay exact, and types that JSON lacks become text. Raises RowError.
 
     >>> json_cells(pa.array([[("a", 19.99)], None], pa.map_(pa.string(), pa.float32())))
     [{'a': 19.99}, None]
@@ -52,15 +51,19 @@ def json_cells(array: Any) -> list[Any]:
     if types.is_map(kind):
         entries, bounds = list_items(array)
         keys, values = map(json_cells, entries.flatten())
-        pairs = [
-            (key if isinstance(key, str) else ENCODER.encode(key).decode(), values[at]) for at, key in enumerate(keys)
-        ]
+        pairs = [(member_name(key), values[at]) for at, key in enumerate(keys)]
         return with_nulls(array, [dict(pairs[start:end]) for start, end in pairwise(bounds)])
     if types.is_nested(kind):
         items, bounds = list_items(array)
         cells = json_cells(items)
         return with_nulls(array, [cells[start:end] for start, end in pairwise(bounds)])
     return temporal_cells(array) if types.is_temporal(kind) else scalar_cells(array)
+
+
+def member_name(key: Any) -> str:
+    if isinstance(key, Decimal):
+        return decimal_text(key)
+    return key if isinstance(key, str) else ENCODER.encode(key).decode()
 
 
 def list_items(array: Any) -> tuple[Any, list[int]]:
@@ -88,18 +91,10 @@ def temporal_cells(array: Any) -> list[Any]:
         return converted(numbers, lambda number: date_text(number // per_day))
     unit = NS_PER_UNIT[kind.unit]
     if types.is_timestamp(kind):
-        zone = zone_of(kind)
-        return converted(numbers, lambda number: timestamp_text(number * unit, zone))
+        offset = "" if kind.tz is None else UTC_OFFSET  # with a zone, the file has the time in UTC
+        return converted(numbers, lambda number: timestamp_text(number * unit) + offset)
     text_of = time_text if types.is_time(kind) else duration_text
     return converted(numbers, lambda number: text_of(number * unit))
-
-
-def zone_of(kind: Any) -> tzinfo | None:
-    """The zone of a timestamp type, or UTC if this machine does not know it. The file has the time in UTC anyway."""
-    try:
-        return pa.scalar(0, pa.timestamp("s", kind.tz)).as_py().tzinfo  # type: ignore[no-any-return]
-    except pa.ArrowException, LookupError, ValueError:
-        return UTC
 
 
 def scalar_cells(array: Any) -> list[Any]:
@@ -110,8 +105,6 @@ def scalar_cells(array: Any) -> list[Any]:
         return converted(array.cast(pa.string()), lambda text: without_nan(float(text)))
     if types.is_float16(kind):
         return converted(array.cast(pa.float64()), half_float)
-    if types.is_decimal(kind):
-        return converted(array, decimal_text)
     if "binary" in str(kind):
         return converted(array, json_bytes)
     return array.to_pylist()  # type: ignore[no-any-return]
@@ -137,18 +130,6 @@ def half_float(number: float) -> float | None:
         if abs(short) <= HALF_FLOAT_MAX and HALF_FLOAT.pack(short) == HALF_FLOAT.pack(number):
             return short
     return None
-
-
-def decimal_text(number: Decimal) -> str:
-    """The digits, without an exponent.
-
-    >>> decimal_text(Decimal("1E-8")), decimal_text(Decimal("0E-18")), decimal_text(Decimal("0.00"))
-    ('0.00000001', '0', '0.00')
-    """
-    text = str(number)
-    if "E" not in text:
-        return text
-    return f"{number:f}" if number else "0"
 
 
 def int96_cells(coarse: Any, fine: Any) -> list[Any]:

@@ -44,7 +44,7 @@ INNER_FORMULA = re.compile(rf'[;,\t\n](?:(?<=,)=|(?<!,)[ "]*+{FORMULA_SIGN})')
 TEXT_MARK = "'"
 """Precedes Base64 that begins with a plus sign."""
 
-ENCODER = msgspec.json.Encoder()
+ENCODER = msgspec.json.Encoder(decimal_format="number")
 EPOCH = datetime.fromtimestamp(0, UTC)
 
 

@@ -55,17 +55,18 @@ class RepeatedKeys:
                 self._write_run()
             yield record
 
-    def count(self, rejected: Collection[int]) -> tuple[int, Repeat | None]:
+    def count(self, rejected: Collection[int], among: Collection[int] = ()) -> tuple[int, Repeat | None]:
         """The number of rows that repeat a key, and the first one. The `rejected` lines have replaced nothing.
 
-        Raises OSError if the temporary file could not be used.
+        If there are lines in `among`, only these are counted. Raises OSError if the temporary file could not be used.
         """
         if self._error is not None:
             raise self._error
         count, first = 0, None
         for bucket in range(BUCKETS):
             for repeat in self._repeats_in(bucket, rejected):
-                count, first = count + 1, min(first or repeat, repeat)
+                if not among or repeat.line in among:
+                    count, first = count + 1, min(first or repeat, repeat)
         return count, first
 
     def _write_run(self) -> None:

@@ -1,18 +1,17 @@
 """The keys of a table that has no key column: the prefix, and the number of each row.
 
-Another file would get the same keys. So such an import replaces a record only by a row with the same value, which is
-what it finds when it is repeated or resumed.
+Another file would get the same keys, and its rows could fill the gaps between those of this one or follow them. So such
+an import stops at the first sign of another file, where one with keys would only skip a row.
 """
 
 import re
 from collections.abc import Iterable, Iterator
-from dataclasses import replace
 
 from ..client import Client, Record
 from ..errors import format_key
 from ..limits import MIB
 from .export_pages import page_size_of
-from .rows import BadRow, NewRecord, RowError
+from .rows import BadRow, NewRecord, RowError, overwrite_advice
 
 DIGITS = 12
 """Leading zeros give the keys the order of the rows."""
@@ -36,29 +35,26 @@ def numbered_key(number: int) -> bytes:
 
 
 def sparing_others(
-    client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow], *, is_resumed: bool
+    client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow], *, is_resumed: bool, overwrite: bool
 ) -> Iterator[NewRecord | BadRow]:
     """Yield the rows up to the first that would replace another record. Raises RowError there, and RingholdError.
 
-    A row whose key is free is stored only if it still is, because another import may be running. If records with higher
-    numbers exist, rows are held back until one of those records has turned out to come from this file.
+    If records with higher numbers exist, rows are held back until one of those records has turned out to come from this
+    file, or with `overwrite` has the number of a row.
     """
     is_own = is_resumed  # whether the stored records are known to come from this file
     waiting: list[NewRecord | BadRow] = []
     waiting_bytes = 0
     higher_key: bytes | None = None
     for row, present in _beside_stored(client, prefix, rows):
-        free_or_same = row
         if isinstance(row, NewRecord) and present is not None and present.key == row.key:
-            if present.value != row.value:
+            if present.value != row.value and not overwrite:
                 problem = f"line {row.line} would replace the record {format_key(row.key)}, which has another value"
-                raise RowError(f"{problem}: {REMEDY}")
+                raise RowError(f"{problem}: {REMEDY}; {overwrite_advice()}")
             is_own = True
-        elif isinstance(row, NewRecord):
-            free_or_same = replace(row, if_absent=True)
-            if higher_key is None and present is not None and _NUMBER.fullmatch(present.key, len(prefix)):
-                higher_key = present.key
-        waiting.append(free_or_same)
+        elif isinstance(row, NewRecord) and present is not None and _NUMBER.fullmatch(present.key, len(prefix)):
+            higher_key = higher_key or present.key
+        waiting.append(row)
         if is_own or higher_key is None:
             yield from waiting
             waiting.clear()

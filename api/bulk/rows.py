@@ -4,17 +4,20 @@ import difflib
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from math import inf
 from typing import Any, TypeAlias
 
 from ...core.text.listing import listed
+from ...core.text.wording import worded
 
 FIELDS_SHOWN_MAX = 50
 NAME_CHARACTERS_SHOWN_MAX = 80
+WRITTEN_OUT_EXPONENT_MAX = 100
 
 NUMBERING_ADVICE = "if no field identifies a row, use --number-rows in place of --key"
 
-Scalar: TypeAlias = str | int | float | bool
+Scalar: TypeAlias = str | int | float | Decimal | bool
 
 
 class RowError(ValueError):
@@ -42,7 +45,8 @@ class Row:
 class BadRow:
     """An invalid line. If its key is missing, `fields` are the fields that it has.
 
-    It has a `key` if the cluster has rejected its record, and `is_duplicate` if a unique index has.
+    It has a `key` if the cluster has rejected its record, and `is_duplicate` if a unique index has. With
+    `would_replace`, its key has a record with another value or other index entries.
     """
 
     line: int
@@ -50,19 +54,23 @@ class BadRow:
     fields: tuple[str, ...] = ()
     key: bytes | None = None
     is_duplicate: bool = False
+    would_replace: bool = False
 
 
 @dataclass(slots=True)
 class NewRecord:
-    """A record to store. `expires_at_s` is in seconds since 1970."""
+    """A record to store. `expires_at_s` is in seconds since 1970.
+
+    `if_version` is the version of the equal record whose TTL it extends.
+    """
 
     line: int
     key: bytes
     value: bytes
     indexes: Mapping[str, Sequence[bytes]]
     ttl_s: float | None = None
-    if_absent: bool = False
     expires_at_s: float | None = None
+    if_version: int | None = None
 
     def ttl_at(self, now_s: float) -> float | None:
         """The TTL with which it is stored at this time, which is 0 if it has expired.
@@ -96,6 +104,10 @@ class ImportWarnings:
             self._show(text)
 
 
+def overwrite_advice() -> str:
+    return f"to replace such records, {worded(python='pass overwrite=True', command='add --overwrite')}"
+
+
 def quoted_names(names: Sequence[str]) -> str:
     """Names in quotes. A long list is cut.
 
@@ -116,12 +128,26 @@ def similar_name_text(wanted: str, names: Iterable[str]) -> str:
     return f" (did you mean {folded[similar[0]]!r}?)" if similar else ""
 
 
+def decimal_text(number: Decimal) -> str:
+    """The digits, without an exponent unless that is huge.
+
+    >>> decimal_text(Decimal("1E-8")), decimal_text(Decimal("0E-18")), decimal_text(Decimal("0.00"))
+    ('0.00000001', '0', '0.00')
+    """
+    text = str(number)
+    if "E" not in text or abs(number.adjusted()) > WRITTEN_OUT_EXPONENT_MAX:
+        return text
+    return f"{number:f}" if number else "0"
+
+
 def scalar_bytes(field: str, scalar: Scalar) -> bytes:
     """A scalar as in JSON, but text without quotes.
 
     >>> scalar_bytes("n", "Zürich"), scalar_bytes("n", True), scalar_bytes("n", 1.5)
     (b'Z\\xc3\\xbcrich', b'true', b'1.5')
     """
+    if isinstance(scalar, Decimal):
+        return decimal_text(scalar).encode()
     text = scalar if isinstance(scalar, str) else str(scalar) if type(scalar) is int else json.dumps(scalar)
     try:
         return text.encode()

@@ -14,9 +14,9 @@ from ...core.language.documents.json_forms import TypeName, parse_index_value
 from ...core.language.indexes.index_values import encode_index_value
 from ..errors import InvalidRequest
 from .cell_types import GROUPED_NUMBER, MISREAD_AS_ISO, UnfitCell, without_separators
-from .extended_json import ExtendedJsonFields
+from .extended_json import choice_needed, converted_row, first_wrapper
 from .field_spellings import ROWS_EXAMINED_MAX, FieldSpellings
-from .formats import Format
+from .formats import ExtendedJson, Format
 from .layout import FileLayout, IndexedField
 from .row_numbers import numbered_key
 from .rows import (
@@ -75,13 +75,22 @@ class TableRecords:
         self._last_key = b""
         self._lacks_keys = False
         self._spellings = FieldSpellings()
-        self._extended_json = ExtendedJsonFields()
+        self._seeks_wrappers = not self._is_sheet and layout.extended_json != ExtendedJson.KEEP
 
     def record_of(self, row: Row, number: int = 0) -> NewRecord | BadRow:
-        """The record for a row. Clean ASCII fields are handled inline, because each further call slows an import."""
+        """The record for a row. Raises RowError if the file needs `--extended-json`."""
+        if not (self._seeks_wrappers and (wrapper := first_wrapper(row))):
+            return self._record_of(row, number)
+        if self._layout.extended_json is None:
+            raise choice_needed(row, wrapper)
+        converted = converted_row(row)
+        return converted if isinstance(converted, BadRow) else self._record_of(converted, number)
+
+    def _record_of(self, row: Row, number: int) -> NewRecord | BadRow:
+        """Clean ASCII fields are handled inline, because each further call slows an import."""
         keys, fields = self._layout.keys, row.fields
-        if number <= ROWS_EXAMINED_MAX or (not self._is_sheet and b'"$' in row.value):
-            self._examine(row, number)
+        if number <= ROWS_EXAMINED_MAX:
+            self._spellings.examine(fields)
         try:
             if len(keys) != 1:
                 key = self._joined_key(row) if keys else numbered_key(number)
@@ -111,13 +120,6 @@ class TableRecords:
         self._last_row, self._last_key = row, key
         return NewRecord(row.line, self._layout.prefix + key, row.value, indexes)
 
-    def _examine(self, row: Row, number: int) -> None:
-        """Collect what the notes about paths need from one of the first rows, or from a later one with a `$` name."""
-        if number <= ROWS_EXAMINED_MAX:
-            self._spellings.examine(row.fields)
-        if not self._is_sheet:
-            self._extended_json.examine(row, number)
-
     def warn_at_end(self) -> None:
         """Add the warnings that depend on all rows."""
         if (row := self._last_row) is None:
@@ -131,7 +133,6 @@ class TableRecords:
         if self._is_sheet and label.lower().strip(b": ") in TOTALS:
             self._warnings.add("total", f"line {row.line} looks like a row of totals, and is imported like the others")
         self._spellings.report(self._warnings)
-        self._extended_json.report(self._warnings)
         for index in self._indexes:
             argument, path, _ = index.field
             if not index.has_values:
@@ -163,7 +164,7 @@ class TableRecords:
         elif isinstance(content, float) and content.is_integer() and abs(content) <= WHOLE_FLOAT_MAX:
             self._warnings.add("whole", f"line {row.line}: the key field {path!r} has {content}, read as {content:.0f}")
             content = int(content)  # pandas writes whole numbers in this way if one of them is missing
-        elif content is not None and (isinstance(content, bool) or not isinstance(content, int | float)):
+        elif content is not None and (isinstance(content, bool) or not isinstance(content, int | float | Decimal)):
             raise RowError(f"the key field {path!r} is neither text nor a number{object_advice(row, path, content)}")
         if content is None or content == "":
             raise KeyMissing(f"the key field {path!r} is missing{nested_rows_advice(row, path)}")

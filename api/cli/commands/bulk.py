@@ -12,7 +12,7 @@ from typing import Annotated, NamedTuple
 from ringhold.core.text.listing import count_text
 
 from ... import bulk
-from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, Format, Quotes, format_of
+from ...bulk.formats import EXPORT_FORMATS, STANDARD_STREAM, ExtendedJson, Format, Quotes, format_of
 from ...views.errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ...views.output import number_view, size_text
 from ..declarations import Commands, argument, option
@@ -81,6 +81,10 @@ class TableOptions(NamedTuple):
     nulls: Annotated[
         list[str] | None, table_option("--null TEXT", "Store CSV cells with this text as null. Repeatable.")
     ] = None
+    extended_json: Annotated[
+        ExtendedJson | None,
+        table_option("--extended-json MODE", "For mongoexport: convert its objects to plain JSON, or keep them."),
+    ] = None
 
 
 app = Commands(PANEL)
@@ -90,6 +94,7 @@ app = Commands(PANEL)
     "import",
     "ringhold import all.jsonl",
     "ringhold import all.jsonl --resume",
+    "ringhold import prices.csv --key sku --prefix price/ --overwrite",
     "ringhold import cities.csv --key country --key name --index people:number",
     "ringhold import readings.csv --number-rows --prefix readings/2026/",
     "ringhold import towns.csv --delimiter ';' --columns name,area --key name",
@@ -107,15 +112,19 @@ def import_file(
         str | None, option("--encoding NAME", "Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected.")
     ] = None,
     bad_lines_max: Annotated[int, option("--bad-lines-max N", "Stop after N bad lines.", min=1)] = 20,
+    overwrite: Annotated[
+        bool, option("--overwrite", "Replace records that differ from their rows, instead of failing.")
+    ] = False,
     allow_repeated_keys: Annotated[
-        bool, option("--allow-repeated-keys", "Keep the last of several rows with the same key, instead of failing.")
+        bool, option("--allow-repeated-keys", "With --overwrite, keep the last of several rows with the same key.")
     ] = False,
     resume: Annotated[bool, option("--resume", "Continue an import that was interrupted.")] = False,
 ) -> None:
     """Import an export, or the rows of any table.
 
     With --key or --number-rows, the value of each record is its row as JSON. The exit code is 0 only if every row is
-    stored or has expired. Bad lines are reported on stderr and skipped. They and repeated keys give the exit code 1, or
+    stored or has expired. Bad lines are reported on stderr and skipped. Without --overwrite, they include each row
+    whose key has a record with another value or other index entries. They and repeated keys give the exit code 1, or
     6 if the only bad lines are duplicates in a unique index. It is safe to repeat an import.
     """
     from ..progress import file_progress
@@ -148,6 +157,7 @@ def import_file(
                 layout,
                 resume=resume,
                 bad_lines_max=bad_lines_max,
+                overwrite=overwrite,
                 allow_repeated_keys=allow_repeated_keys,
                 events=events,
                 stop=stop,

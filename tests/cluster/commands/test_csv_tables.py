@@ -8,7 +8,7 @@ import pytest
 from openpyxl import Workbook
 from support.command_line import runner_for
 
-from ringhold import Client, ConditionNotMet
+from ringhold import Client
 from ringhold.api.bulk import FileLayout, ImportEvents, ImportStop, ImportStopped, import_file
 from ringhold.api.views import csv_tables
 
@@ -100,6 +100,8 @@ def test_numbered_rows_keep_their_keys_when_a_file_is_mended_or_grows(client, ru
     other = run(*words, stdin=b"a,b\n" + b"9,q\n" * 20)
     assert (other.code, stored(client)) == (1, before)
     assert "--prefix of its own" in other.err
+    assert run(*words, "--overwrite", stdin=b"a,b\n9,q\n").code == 0
+    assert stored(client) == before | {1: {"a": "9", "b": "q"}}
 
 
 def test_another_file_fills_no_free_numbers(client, run):
@@ -110,6 +112,7 @@ def test_another_file_fills_no_free_numbers(client, run):
     for rows in (1, 5):
         other = run(*words, stdin=b"a,b\n" + b"9,q\n" * rows)
         assert (other.code, list(stored(client)), "--prefix of its own" in other.err) == (1, [3], True)
+    assert (run(*words, "--overwrite", stdin=b"a,b\n9,q\n").code, list(stored(client))) == (1, [3])
     assert (run(*words, stdin=first).code, list(stored(client))) == (0, [1, 2, 3])
     client.delete_range(prefix="t/")
     client.set("t/2026", "{}")
@@ -128,9 +131,8 @@ def test_numbered_rows_are_resumed_with_their_keys(client, tmp_path):
 
 def test_a_record_that_appears_during_the_import_is_not_replaced(client):
     rival = ImportEvents(bad_line=lambda _: client.set("t/000000000003", '"other"'))
-    with pytest.raises(ImportStopped) as caught:
+    with pytest.raises(ImportStopped, match=r"lines 2-3.*existing records differ"):
         import_file(client, io.BytesIO(b'{"n": 1}\nbad\n{"n": 3}\n'), NUMBERED, events=rival)
-    assert isinstance(caught.value.error, ConditionNotMet)
     assert stored(client)[3] == "other"
 
 

@@ -1,6 +1,7 @@
 """Export and import with a real node, as commands and as a library."""
 
 import io
+import json
 import random
 import sqlite3
 import subprocess
@@ -8,7 +9,7 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from datetime import date, timedelta
 from decimal import Decimal
@@ -111,7 +112,7 @@ def test_a_program_imports_a_table_and_exports_it(
     layout = FileLayout(keys=["name"], indexes=["people:number"], prefix=b"city/")
     events = ImportEvents(bad_line=bad.append, warning=warnings.append)
     with pytest.raises(ImportStopped, match=r"1 bad line not stored \(line 4\); 1 row was replaced") as raised:
-        import_file(client, tmp_path / "cities.csv", layout, events=events)
+        import_file(client, tmp_path / "cities.csv", layout, overwrite=True, events=events)
     assert (raised.value.counts, [row.line for row in bad], warnings) == ((3, 1, 1), [4], [])
     assert [match.key for match in client.find("people", start=400_000)] == [b"city/Lyon"]
     before = without_versions(list(client.scan(prefix="city/")))
@@ -144,6 +145,58 @@ def test_a_program_stops_and_resumes_an_import(client: Client, tmp_path: Path) -
     assert (stopped.is_requested, stopped.error, stopped.stored, stopped.unknown) == (True, None, 500, [])
     assert import_file(client, file, layout, resume=True, events=ImportEvents(note=notes.append)).stored == 700
     assert (notes, client.count()) == (["resuming after line 500"], 700)
+
+
+def exported_lines(*rows: dict) -> io.BytesIO:
+    return io.BytesIO("\n".join(map(json.dumps, rows)).encode())
+
+
+@pytest.mark.parametrize(
+    ("row", "difference"),
+    [
+        ({"value": "w", "indexes": {"a": ["x", "y"]}}, "another value"),
+        ({"value": "v", "indexes": {"a": ["x"]}}, "other index entries"),
+        ({"value": "v"}, "other index entries"),
+        ({"value": "v", "indexes": {"b": [], "a": ["y", "x"]}}, ""),
+    ],
+)
+def test_only_overwrite_replaces_a_record_that_differs(client: Client, row: dict, difference: str) -> None:
+    """The other rows are stored. An equal record is not written, and counts as stored."""
+    version, bad = client.set("k", "v", {"a": ["x", "y"]}), []
+    rows = {"key": "k", **row}, {"key": "new", "value": ""}
+    with pytest.raises(ImportStopped, match="pass overwrite=True") if difference else nullcontext():
+        assert import_file(client, exported_lines(*rows), events=ImportEvents(bad_line=bad.append)).stored == 2
+    problems = [f"it would replace the record 'k', which has {difference}"] if difference else []
+    assert ([each.problem for each in bad], client.get("k").version, client.exists("new")) == (problems, version, True)
+    assert import_file(client, exported_lines(*rows), overwrite=True).stored == 2
+    assert (client.get("k").value.decode(), client.get("k").version > version) == (row["value"], True)
+
+
+def test_an_equal_row_extends_a_ttl_and_never_shortens_it(client: Client) -> None:
+    hours = {f"{old} {new}": (old, new) for old in (1, 2, None) for new in (1, 2, None)}
+    client.batch([Set(key, "v", ttl=old and old * 3_600) for key, (old, _) in hours.items()])
+    rows = [{"key": key, "value": "v", "ttl_s": new and new * 3_600} for key, (_, new) in hours.items()]
+    assert import_file(client, exported_lines(*rows)).stored == len(rows)
+    left = {each.key.decode(): each.ttl_s and round(each.ttl_s / 3_600) for each in client.scan()}
+    assert left == {key: None if None in both else max(both) for key, both in hours.items()}
+
+
+def test_a_write_between_the_comparison_and_the_extension_of_a_ttl_is_kept(client: Client, monkeypatch) -> None:
+    client.set("k", "v", ttl=60)
+    monkeypatch.setattr(loading, "outlives", lambda *_: client.set("k", "newer"))
+    with pytest.raises(ImportStopped, match="existing records differ"):
+        import_file(client, exported_lines({"key": "k", "value": "v"}))
+    assert client.get("k").value == b"newer"
+
+
+def test_an_import_is_repeated_under_declared_indexes(client: Client) -> None:
+    """Their entries are not compared, and a unique one does not take a record for the duplicate of its row."""
+    client.create_index("by_mail", fields=["mail"], prefix="user/", unique=True)
+    rows, layout = [{"id": n, "mail": f"{n}@example.org"} for n in range(120)], FileLayout(keys=["id"], prefix=b"user/")
+    try:
+        assert [import_file(client, exported_lines(*rows), layout).stored for _ in range(2)] == [120, 120]
+    finally:
+        client.drop_index("by_mail")
 
 
 def test_ctrl_c_reaches_a_program(client: Client, tmp_path: Path) -> None:

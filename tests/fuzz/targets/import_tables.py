@@ -60,6 +60,8 @@ def check(data: bytes) -> None:
             form, part = Format.XLSX, choices.pick(PARTS)
             content = repacked(WORKBOOK, lambda name, text: damaged(text, choices) if name == part else text)
             content = damaged(content, choices)
+    if form is Format.JSON:
+        check_rows(content, FileLayout(form, **options, extended_json="convert"))
     if form is Format.CSV:
         for split_options in SPLIT_OPTIONS:  # before the types, since a column that an option names shows the delimiter
             check_rows(content, FileLayout(form, **options | split_options))

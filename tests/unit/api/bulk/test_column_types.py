@@ -33,7 +33,8 @@ def read(text, encoding="utf-8", **options):
         ("text", "NULL", "null"),
         ("bool", "TRUE", "true"),
         ("date:%d/%m/%Y", "01/02/2026", '"2026-02-01"'),
-        ("datetime", "2026-02-01 09:30", '"2026-02-01T09:30:00+01:00"'),
+        ("datetime", "2026-02-01 09:30", '"2026-02-01T08:30:00+00:00"'),
+        ("datetime", "2026-02-01T23:30-05:00", '"2026-02-02T04:30:00+00:00"'),
     ],
 )
 def test_a_cell_is_stored_with_its_type(kind, cell, stored, encoding):

@@ -186,7 +186,7 @@ def test_any_parquet_table_is_imported_as_json() -> None:
     assert json.loads(record.value) == {
         "id": 7,
         "tags": ["a", "b"],
-        "price": "19.99",
+        "price": 19.99,
         "day": "2026-01-31",
         "at": "2026-01-31T12:00:00+00:00",
         "exactly": "1970-01-01T00:00:00.000000001",
@@ -195,6 +195,18 @@ def test_any_parquet_table_is_imported_as_json() -> None:
     }
     assert isinstance(bad, BadRow)
     assert (bad.line, bad.problem) == (2, "the key field 'id' is missing")
+
+
+@pytest.mark.parametrize(
+    "text", ["19.90", "-0.05", "12345678901234567890123456789012345678", "0.1234567890123456789012"]
+)
+def test_a_parquet_decimal_keeps_its_digits_as_a_number_a_key_and_an_entry(text: str) -> None:
+    content = parquet_of(pa.table({"id": [Decimal(text)]}))
+    (record,) = imported(content, FileLayout(Format.PARQUET, ["id"], ["id:number"], decimal_comma=True))
+    assert (record.key.decode(), record.value.decode()) == (text, f'{{"id":{text}}}')
+    assert record.indexes == {"id": [encode_index_value(Decimal(text))]}
+    (untyped,) = imported(content, FileLayout(Format.PARQUET, ["id"], ["id"]))
+    assert "write --index id:number" in untyped.problem
 
 
 def assert_at_any_depth(column: pa.Array, cell: object, **options: object) -> None:
@@ -217,8 +229,8 @@ def assert_at_any_depth(column: pa.Array, cell: object, **options: object) -> No
     ("value", "kind", "cell"),
     [
         (1_769_860_800_000_000_000, pa.timestamp("ns", "UTC"), "2026-01-31T12:00:00+00:00"),
-        (1_769_860_800_000_000_001, pa.timestamp("ns", "Europe/Paris"), "2026-01-31T13:00:00.000000001+01:00"),
-        (1_769_860_800_500, pa.timestamp("ms", "-03:30"), "2026-01-31T08:30:00.500000-03:30"),
+        (1_769_860_800_000_000_001, pa.timestamp("ns", "Europe/Paris"), "2026-01-31T12:00:00.000000001+00:00"),
+        (1_769_860_800_500, pa.timestamp("ms", "-03:30"), "2026-01-31T12:00:00.500000+00:00"),
         (0, pa.timestamp("us", "Nowhere/Town"), "1970-01-01T00:00:00+00:00"),
         (2**63 - 1, pa.timestamp("us", "Asia/Tokyo"), "+294247-01-10T04:00:54.775807+00:00"),
         (-719_163, pa.date32(), "0000-12-31"),
@@ -232,8 +244,9 @@ def assert_at_any_depth(column: pa.Array, cell: object, **options: object) -> No
         (float("nan"), pa.float32(), None),
         (float("nan"), pa.float16(), None),
         (2**64 - 1, pa.uint64(), 2**64 - 1),
-        (Decimal(0), pa.decimal128(38, 18), "0"),
-        (Decimal("1E-8"), pa.decimal256(50, 8), "0.00000001"),
+        (Decimal(0), pa.decimal128(38, 18), 0),
+        (Decimal("1E-8"), pa.decimal256(50, 8), 1e-8),
+        ([(Decimal("1E-8"), 1)], pa.map_(pa.decimal128(9, 8), pa.int8()), {"0.00000001": 1}),
         (UUID(int=5).bytes, pa.uuid(), str(UUID(int=5))),
         (b"\xff", pa.binary(1), {"base64": "/w=="}),
         ("{}", pa.json_(), "{}"),

@@ -29,9 +29,9 @@ def test_key() -> None:
 def test_mongodb_ids() -> None:
     """One export can have generated ids and the application's own, also in a field that refers to them."""
     for given, stored in [({"$oid": "65a1"}, b"65a1"), ({"$numberLong": "7"}, b"7"), (7, b"7"), ("a", b"a")]:
-        found = record({"id": given, "owners": [given]}, "owners:text")
+        found = record({"id": given, "owners": [given]}, "owners:text", extended_json="keep")
         assert (found.key, found.indexes, json.loads(found.value)["id"]) == (stored, {"owners": [stored]}, given)
-    assert isinstance(record({"id": {"$oid": "65a1", "more": 1}}), BadRow)
+    assert isinstance(record({"id": {"$oid": "65a1", "more": 1}}, extended_json="keep"), BadRow)
 
 
 def test_bad_key() -> None:
@@ -87,7 +87,7 @@ def test_bad_index() -> None:
 def test_dotted_paths() -> None:
     """They lead through objects and lists."""
     fields = {"_id": {"$oid": "65a1"}, "home": {"city": "Paris"}, "items": [{"sku": "A"}, {}, {"sku": "B"}]}
-    found = record(fields, "home.city", "items.sku", "items.0.sku", keys=("_id.$oid",))
+    found = record(fields, "home.city", "items.sku", "items.0.sku", keys=("_id.$oid",), extended_json="keep")
     assert found.key == b"65a1"
     assert found.indexes == {"home.city": [b"Paris"], "items.sku": [b"A", b"B"], "items.0.sku": [b"A"]}
 

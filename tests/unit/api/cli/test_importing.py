@@ -166,7 +166,7 @@ def test_the_last_row_of_a_key_wins(
     cluster.faults = [Fault("Batch", times=3, error=error)]
     file = tmp_path / "rows.jsonl"
     file.write_text("".join(f'{{"id": {number % 11}, "n": {number}}}\n' for number in range(1_001)))
-    ended = ringhold("import", str(file), "--key", "id", "--allow-repeated-keys")
+    ended = ringhold("import", str(file), "--key", "id", "--allow-repeated-keys", "--overwrite")
     assert ended == CommandResult(0, b"imported 1001 rows as 11 records, 0 bad lines\n", "")
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
     assert stored == {number % 11: number for number in range(1_001)}
@@ -233,11 +233,33 @@ def test_a_batch_that_times_out_is_resolved_and_stored_once(
     assert sorted(answered) == ([] if is_applied else sorted(cluster.store.rows))
 
 
+@pytest.mark.usefixtures("one_leader")
+def test_a_row_is_stored_if_the_record_in_its_way_vanishes(
+    ringhold: RunCommand, cluster: FakeCluster, monkeypatch
+) -> None:
+    """The record is deleted between the refused write and the comparison."""
+    assert ringhold("import", "-", "--key", "id", stdin=b'{"id": 1, "old": true}').code == 0
+    read = loading.existing_records
+    monkeypatch.setattr(loading, "existing_records", lambda client, keys: (client.delete("1"), read(client, keys))[1])
+    assert ringhold("import", "-", "--key", "id", stdin=rows(2).encode()).code == 0
+    assert cluster.store.rows[b"1"].value == b'{"id": 1}'
+
+
+def test_a_user_who_may_not_read_needs_overwrite(ringhold: RunCommand, cluster: FakeCluster) -> None:
+    """Already in the first import, although only a repeated one would have to read."""
+    cluster.faults = [Fault("Get", error=error_for("PERMISSION_DENIED", "may not read"), times=99)]
+    ended = ringhold("import", "-", "--key", "id", stdin=b'{"id": 1}')
+    assert (ended.code != 0, "add --overwrite; nothing was stored" in ended.err) == (True, True)
+    assert ringhold("import", "-", "--key", "id", "--overwrite", stdin=b'{"id": 1}').code == 0
+
+
 def test_a_failed_row_is_not_sent_again_after_a_later_row_of_its_key(monkeypatch: pytest.MonkeyPatch) -> None:
     client: Any = FailingClient({})
     busy = error_for("OVERLOADED", "busy")
     answers = {(b"1", b"2", b"3", b"4"): [busy, 7, 8, busy], (b"4",): [9]}
-    monkeypatch.setattr(loading, "store_batch", lambda _, rows: answers.pop(tuple(row.value for row in rows)))
+    monkeypatch.setattr(
+        loading, "store_batch", lambda _, rows, overwrite: answers.pop(tuple(row.value for row in rows))
+    )
     with Loader(client=client, leaders=[None], on_rejected=print, on_complete=lambda *_: None) as loader:
         records = (NewRecord(line, key.encode(), b"%d" % line, {}) for line, key in enumerate("aabb", start=1))
         load_records(records, loader, BadLines(20, print), lambda _: None)
@@ -413,7 +435,18 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
 
     with monkeypatch.context() as patch:
         patch.setattr(cluster, "batch", refuse_later_rows)
-        command = [sys.executable, "-m", "ringhold", "import", str(file), "--key", "id", "--timeout", "60"]
+        command = [
+            sys.executable,
+            "-m",
+            "ringhold",
+            "import",
+            str(file),
+            "--key",
+            "id",
+            "--overwrite",
+            "--timeout",
+            "60",
+        ]
         with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
             wait_until(checkpoint.exists, "there is a checkpoint")
 
@@ -423,8 +456,9 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
 
             wait_until(has_ended_after_signal, "the import has ended")
     cluster.calls.clear()
-    assert "one of the options is not the same" in ringhold("import", str(file), "--key", "n", "--resume").err
-    ended = ringhold("import", str(file), "--key", "id", "--resume")
+    for other in (["--key", "n", "--overwrite"], ["--key", "id"]):
+        assert "one of the options is not the same" in ringhold("import", str(file), *other, "--resume").err
+    ended = ringhold("import", str(file), "--key", "id", "--overwrite", "--resume")
     assert (ended.code, ended.out) == (1, b"imported 4000 rows as 3000 records, 1 bad line\n")
     assert ended.err.splitlines()[0] in {"resuming after line 501", "resuming after line 1501"}
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
@@ -464,10 +498,16 @@ def test_repeated_keys_fail_unless_they_are_allowed(ringhold: RunCommand, cluste
     """Each way out that the error names works."""
     command, table = ("import", "-", "--format", "csv"), b"name,land,n\nParis,FR,1\nLyon,FR,2\nParis,US,3\n"
     ended = ringhold(*command, "--key", "name", stdin=table)
+    assert (ended.code, ended.out) == (1, b"imported 2 records, 1 bad line\n")
+    assert "rows have the same key (line 4 has the key of line 2): name a further --key" in ended.err
+    assert "existing records" not in ended.err
+    ended = ringhold(*command, "--key", "name", "--allow-repeated-keys", stdin=table)
+    assert (ended.code, "needs --overwrite" in ended.err) == (2, True)
+    ended = ringhold(*command, "--key", "name", "--overwrite", stdin=table)
     assert (ended.code, ended.out) == (1, b"imported 3 rows as 2 records, 0 bad lines\n")
     assert "1 row was replaced by a later one with the same key (line 4 has the key of line 2)" in ended.err
-    assert "name a further --key, use --number-rows, or add --allow-repeated-keys to" in ended.err
-    ended = ringhold(*command, "--key", "name", "--allow-repeated-keys", "-o", "json", stdin=table)
+    assert "name a further --key, use --number-rows, or add --allow-repeated-keys --overwrite to" in ended.err
+    ended = ringhold(*command, "--key", "name", "--allow-repeated-keys", "--overwrite", "-o", "json", stdin=table)
     assert (ended.code, json.loads(ended.out)["replaced"]) == (0, 1)
     assert ringhold(*command, "--key", "name", "--key", "land", "--prefix", "city/", stdin=table).code == 0
     assert sorted(cluster.store.rows) == [b"Lyon", b"Paris", b"city/Lyon/FR", b"city/Paris/FR", b"city/Paris/US"]
@@ -478,9 +518,11 @@ def test_python_is_told_the_argument_that_allows_repeated_keys(cluster: FakeClus
     file, layout = tmp_path / "cities.csv", FileLayout(keys=["name"])
     file.write_text("name,land\nParis,FR\nParis,US\n")
     with Client(cluster.endpoints) as client:
-        with pytest.raises(ImportStopped, match="number_rows=True, or pass allow_repeated_keys=True"):
+        with pytest.raises(
+            ImportStopped, match="number_rows=True, or pass allow_repeated_keys=True and overwrite=True"
+        ):
             import_file(client, file, layout)
-        assert import_file(client, file, layout, allow_repeated_keys=True).replaced == 1
+        assert import_file(client, file, layout, allow_repeated_keys=True, overwrite=True).replaced == 1
 
 
 @pytest.mark.long
@@ -518,7 +560,9 @@ def test_replaced_rows_are_counted_on_disk(
     assert ringhold(*command, stdin=table).out == b"imported 353 rows as 200 records, 0 bad lines\n"
     with monkeypatch.context() as patch:
         patch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
-        ended, allowed = (ringhold(*command, *more, stdin=table) for more in ([], ["--allow-repeated-keys"]))
+        ended, allowed = (
+            ringhold(*command, *more, stdin=table) for more in ([], ["--allow-repeated-keys", "--overwrite"])
+        )
     assert (ended.code, "set TMPDIR" in ended.err) == (1, True)
     assert (allowed.code, allowed.out) == (0, b"imported 353 records, 0 bad lines\n")
 
