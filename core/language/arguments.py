@@ -4,6 +4,7 @@ A wrong type raises TypeError, an invalid value raises InvalidRequest, and both 
 raised before anything is sent. Only NumPy's scalars are converted: `timeout="5"` is an error.
 """
 
+import builtins
 import os
 import re
 import sys
@@ -24,6 +25,8 @@ Text: TypeAlias = bytes | str
 Duration: TypeAlias = float | timedelta
 """A number is in seconds."""
 
+DICT_TYPES: tuple[type[dict[Any, Any]], ...] = (dict, getattr(builtins, "frozendict", dict))
+"""What `json` and msgspec write as objects. The `frozendict` of Python 3.15 is no subclass of `dict`."""
 
 PORT_DEFAULT = 50_051
 SCHEME = re.compile(r"^[A-Za-z][A-Za-z0-9+.-]*:/+")
@@ -71,8 +74,8 @@ def python_scalars(value: Any) -> Any:
     """Applies `python_scalar` throughout dicts, lists, tuples and sets. Raises RecursionError."""
     if "numpy" not in sys.modules:
         return value
-    if type(value) is dict:
-        return {python_scalar(name): python_scalars(each) for name, each in value.items()}
+    if type(value) in DICT_TYPES:
+        return type(value)({python_scalar(name): python_scalars(each) for name, each in value.items()})
     if type(value) in (Counter, defaultdict, OrderedDict):
         converted = value.copy()  # keeps the class, which a model may expect, and the default factory
         converted.clear()

@@ -12,7 +12,7 @@ from inspect import getmro
 from typing import Any
 from uuid import UUID
 
-from .arguments import python_scalar
+from .arguments import DICT_TYPES, python_scalar
 
 _CLOCK = ("hour", "minute", "second", "microsecond", "tzinfo", "fold")
 _DAY = ("year", "month", "day")
@@ -87,11 +87,14 @@ def base_value(value: Any, declared: Iterable[Any] = ()) -> Any:
     return value
 
 
-def base_values(value: Any) -> Any:
-    """Applies `base_value` throughout dicts, lists, tuples and sets, and their subclasses. Raises RecursionError."""
-    if isinstance(value, dict):
-        return {base_value(name): base_values(each) for name, each in value.items()}
+def base_values(value: Any, enums: tuple[Any, ...] = ()) -> Any:
+    """Applies `base_value` throughout dicts, lists, tuples and sets, and their subclasses. Raises RecursionError.
+
+    The members of `enums` give their values.
+    """
+    if isinstance(value, DICT_TYPES):
+        return {base_value(name): base_values(each, enums) for name, each in value.items()}
     for container in (list, tuple, set, frozenset):
         if isinstance(value, container):
-            return container(map(base_values, value))
-    return base_value(value)
+            return container(base_values(each, enums) for each in value)
+    return value.value if isinstance(value, enums) else base_value(value)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from ..arguments import encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
+from ..arguments import DICT_TYPES, encodable_scalar, python_scalar, python_scalars, to_bytes, wrong_type
 
 NAN = "NaN"
 INFINITY = "infinity"
@@ -138,7 +138,7 @@ def _name_if_missing(value: Any) -> str | None:
 
 def _members(value: Any) -> Iterable[tuple[Any, Any]]:
     kind = type(value)
-    if isinstance(value, dict):
+    if isinstance(value, DICT_TYPES):
         return value.items()
     if isinstance(value, list | tuple | set | frozenset):
         return enumerate(value)

@@ -15,7 +15,7 @@ import msgspec
 
 from ringhold.api.errors import InvalidRequest, Reason
 
-from ..arguments import to_bytes
+from ..arguments import DICT_TYPES, to_bytes
 from .json_texts import DEPTH_MAX
 from .json_values import dumped_model, encode_json, places_in, to_json_types
 
@@ -102,7 +102,7 @@ def _secret_refusal(value: object) -> TypeError | None:
 
 
 def _key_refusal(value: object) -> TypeError | None:
-    for key in value if isinstance(value, dict) else ():
+    for key in value if isinstance(value, DICT_TYPES) else ():
         if not isinstance(key, str):
             return TypeError(f"the key {key!r:.40} would be read back as a string: store str(key), {TYPED_WAY}")
     return None
@@ -149,7 +149,7 @@ def _written_as_text(given: Any, stored: Any) -> Iterator[object]:
     if isinstance(stored, str):
         is_revealed = hasattr(type(given), "get_secret_value") and stored != str(given)  # by a serializer for JSON
         yield stored if is_revealed else given
-    elif isinstance(given, dict) and isinstance(stored, dict):
+    elif isinstance(given, DICT_TYPES) and isinstance(stored, dict):
         yield given
         for pair in zip(given.values(), stored.values(), strict=False):
             yield from _written_as_text(*pair)

@@ -9,7 +9,15 @@ from functools import lru_cache
 from inspect import getattr_static
 from typing import Any, NamedTuple
 
-from ..schema.models import MODELS_CACHED_MAX, ModelField, annotation_parts, current_fields, is_model, is_root_model
+from ..schema.models import (
+    MODELS_CACHED_MAX,
+    ModelField,
+    annotation_parts,
+    current_fields,
+    is_model,
+    is_root_model,
+    plain_class,
+)
 from ..schema.paths import declaration_of
 from .definitions import CASELESS, Index
 
@@ -85,7 +93,8 @@ def _of_nested_models(model: Any) -> Iterator[Constraint]:
                     yield Constraint(label, tuple(prefix + each for each in names))
             for field in current_fields(owner).values():
                 path = prefix if is_root_model(owner) else f"{prefix}{field.name}."
-                nested = [each for each in annotation_parts(field.annotation) if is_model(each) and each not in seen]
+                parts = map(plain_class, annotation_parts(field.annotation))
+                nested = [each for each in parts if is_model(each) and each not in seen]
                 seen.update(nested)
                 waiting += [(each, path) for each in nested]
 

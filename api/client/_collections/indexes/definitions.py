@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import date, datetime
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 from uuid import UUID
 
@@ -35,7 +35,18 @@ from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy
 from ...operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..schema.clock_gaps import gap_at, in_zone
-from ..schema.models import ModelField, element_types, is_mapping, is_model, is_pydantic, path_choices, suggestion
+from ..schema.models import (
+    ModelField,
+    is_mapping,
+    is_model,
+    is_pydantic,
+    is_understood,
+    not_understood,
+    path_choices,
+    plain_class,
+    suggestion,
+    types_in,
+)
 from ..schema.objects import values_at
 from ..schema.paths import as_declared, reads_numbers_from_text, with_substitutes
 from ..schema.plain_models import json_form
@@ -142,6 +153,10 @@ class ModelIndexField:
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
+        unknown = [each for each in self._kinds if not is_understood(each)]
+        values = given.values if isinstance(given, AnyOf) else [given]
+        if unknown and not all(isinstance(each, str | int | float | None) for each in values):
+            raise self._error(not_understood(unknown[0]))
         match given:
             case AnyOf(values):
                 return AnyOf(*map(self.exact_value, values))
@@ -217,7 +232,7 @@ class ModelIndexField:
 
 
 def kinds_of(field: ModelField) -> list[Any]:
-    return [PYDANTIC_TIMES.get(getattr(each, "__name__", ""), each) for each in element_types(field.annotation)]
+    return [PYDANTIC_TIMES.get(getattr(each, "__name__", ""), plain_class(each)) for each in types_in(field)]
 
 
 def conversion_of(kind: Any) -> Conversion | None:
@@ -248,6 +263,8 @@ def fits(value: object, kind: Any) -> bool:
         return value in [each.value if isinstance(each, Enum) else each for each in get_args(kind)]
     if kind is Any or not isinstance(kind, type):
         return True
+    if issubclass(kind, Flag):  # its members can be combined
+        return type(value) is int
     if issubclass(kind, Enum):
         return value in [each.value for each in kind]
     if kind in NUMBERS:

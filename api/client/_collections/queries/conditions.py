@@ -17,8 +17,6 @@ from functools import partial
 from typing import Any, TypeAlias
 from uuid import UUID
 
-import msgspec
-
 from ringhold.core.language.arguments import python_scalars, wrong_type
 from ringhold.core.language.filters.conditions import (
     And,
@@ -61,7 +59,7 @@ from ringhold.core.language.values.paths import MISSING, Path, position_of
 from ...operations import Filter
 from ..schema.clock_gaps import has_nanoseconds
 from ..schema.descriptors import FieldDescriptor, Written, descriptor_at, is_naive
-from ..schema.models import SCALARS, is_model, is_root_model, model_fields
+from ..schema.models import SCALARS, is_model, is_root_model, is_unset, model_fields
 from ..schema.objects import SEQUENCES, has_computed, is_same, key_text, members
 from ..schema.paths import as_declared
 from ..schema.plain_models import json_form
@@ -298,7 +296,7 @@ def shown_at(value: Any, path: Path) -> Iterator[Any]:
     ([1, [3]], [5])
     """
     if not path:
-        yield MISSING if value is msgspec.UNSET else value
+        yield MISSING if is_unset(value) else value
     elif isinstance(value, SEQUENCES) and (position := position_of(path[0])) is not None:
         yield from shown_at(value[position] if position < len(value) else MISSING, path[1:])
     elif isinstance(value, ARRAYS):
@@ -321,7 +319,7 @@ def path_reader(model: type, path: Path) -> Callable[[Any], Iterator[Any]]:
     (name,) = path
 
     def read(value: Any) -> Iterator[Any]:
-        if type(value) is model and (shown := getattr(value, name, MISSING)) is not msgspec.UNSET:
+        if type(value) is model and not is_unset(shown := getattr(value, name, MISSING)):
             return iter((shown,))
         return shown_at(value, path)
 
@@ -349,7 +347,7 @@ def as_json(value: Any, within: Any) -> Any:
     if isinstance(value, ARRAYS):
         return [as_json(each, within) for each in value]
     if (named := members(value)) is not None:
-        return {key_text(name): as_json(each, within) for name, each in named.items() if each is not msgspec.UNSET}
+        return {key_text(name): as_json(each, within) for name, each in named.items() if not is_unset(each)}
     return value.isoformat() if isinstance(value, date) else comparable(json_form(value, within))
 
 

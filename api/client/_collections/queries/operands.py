@@ -143,6 +143,7 @@ def untyped(value: Any) -> Any:
 
 
 def is_text(field: FieldDescriptor) -> bool:
+    field.check_is_understood()
     return not all(conversion_of(each) or each in (*NUMBERS, bool) for each in field.classes)
 
 

@@ -56,6 +56,8 @@ class ModelOrder:
             sign, path, options = found.groups()
             field = _descriptor_of_sort_field(model, sign, path)
             field.check_is_stored()
+            if not options:
+                field.check_has_known_order()
             if not options and not field.keeps_order:
                 raise field.error("is not stored in the order of its values, so no index gives it: sort the objects")
             if not options and field.has_unknown_order:

@@ -27,6 +27,7 @@ from .models import (
     has_serializer,
     is_array,
     is_root_model,
+    is_unset,
     model_fields,
     parsed,
     path_choices,
@@ -189,7 +190,7 @@ def _objects_at(document: Any, steps: Sequence[ModelField]) -> Iterator[dict[str
 
 def _owners_at(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[tuple[dict[str, Any], Any]]:
     """Yields each object at the end of the steps as a pair of its JSON and its loaded form. Raises ValueError."""
-    if value is None or value is msgspec.UNSET:
+    if value is None or is_unset(value):
         return
     if is_root_model(type(value)):
         yield from _owners_at(document, value.root, steps[1:])

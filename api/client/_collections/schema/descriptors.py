@@ -41,12 +41,17 @@ from .models import (
     computed_fields,
     element_types,
     has_serializer,
+    is_anything,
     is_array,
     is_mapping,
     is_model,
     is_pydantic,
     is_root_model,
+    is_understood,
+    is_unset,
     model_fields,
+    named_tuple_fields,
+    not_understood,
     path_choices,
 )
 from .objects import members
@@ -251,7 +256,7 @@ class FieldDescriptor:
         allowed = [kind for each in choices[-1] for kind in alternatives(each.annotation)]
         kinds = [kind for kind in allowed if kind not in (NoneType, msgspec.UnsetType)]
         is_certain = all(len(element_types(each.annotation)) == 1 for each in fields[:-1])  # no parent is a union
-        is_free = any(each is Any or each is object or is_mapping(each) or has_serializer(field) for each in kinds)
+        is_free = any(is_anything(it) or is_mapping(it) or has_serializer(field) for it in kinds)
         siblings = model_fields(field.owner, self.within).values() if field.default is not NO_DEFAULT else ()
         required = [each.stored_name for each in siblings if each.is_required and not each.other_names]
         default = self._default(field) if is_certain and not may_replace_default(fields) else Default.UNKNOWN
@@ -275,7 +280,7 @@ class FieldDescriptor:
     def _default(self, field: ModelField) -> Any:
         if is_built_from_defaults(field):
             return Default.OF_FIELDS
-        if field.is_required or any(field.default is each for each in (None, NO_DEFAULT, msgspec.UNSET)):
+        if field.is_required or field.default is None or field.default is NO_DEFAULT or is_unset(field.default):
             return Default.NONE
         factory = getattr(declaration_of(field), "default_factory", None)
         default = factory() if factory in EMPTY_FACTORIES else constant_default(field)
@@ -295,6 +300,21 @@ class FieldDescriptor:
         self.check_has_name()
         if self._why_not_stored:
             raise self.not_stored(self._why_not_stored)
+
+    def check_is_understood(self) -> None:
+        """Raises if nothing tells whether a stored string is text, or stands for a number or a time."""
+        if unknown := [each for each in self.kinds if not is_understood(each)]:
+            raise self.error(not_understood(unknown[0]))
+
+    def check_has_known_order(self) -> None:
+        """Like `check_is_understood`, but also for the fields that only count as untyped."""
+        self.check_is_understood()
+        if not all(each.is_resolved for each in self._fields):
+            raise self.error("has an annotation that Ringhold can't evaluate: define its types at module level")
+        tuples = [named_tuple_fields(kind) for each in self._last for kind in alternatives(each.annotation)]
+        kinds = {kind for each in tuples for hint in each.values() for kind in element_types(hint)}
+        if self.is_untyped and not kinds <= {str, int, float, bool, Any}:
+            raise self.error("is a named tuple, whose elements the nodes would sort as text: sort the objects")
 
     @property
     def stored(self) -> str:
@@ -549,7 +569,7 @@ def _is_compared_alike(default: Any, field: ModelField) -> bool:
     if isinstance(default, list | tuple | AbstractSet):
         return all(_is_compared_alike(each, field) for each in default)
     if kinds_of(field) == [bool]:
-        return default is None or default is msgspec.UNSET or isinstance(default, bool)
+        return default is None or is_unset(default) or isinstance(default, bool)
     if isinstance(default, datetime):
         return default.utcoffset() is not None
     if isinstance(default, float):

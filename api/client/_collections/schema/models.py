@@ -13,16 +13,20 @@ import sys
 from annotationlib import Format, get_annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from enum import Enum
 from functools import lru_cache, partial
 from types import NoneType
 from typing import (
     Annotated,
     Any,
     Final,
+    Literal,
     NotRequired,
     ReadOnly,
     Required,
+    Self,
     TypeVar,
     Union,
     get_args,
@@ -35,7 +39,7 @@ from msgspec import Raw
 from typing_extensions import is_typeddict
 
 from ringhold.api.errors import format_key
-from ringhold.core.language.arguments import encodable_scalar, wrong_type
+from ringhold.core.language.arguments import DICT_TYPES, encodable_scalar, wrong_type
 from ringhold.core.language.documents.json_values import dumped_model, refuse_nat, validated_model
 from ringhold.core.language.values.paths import names_of
 
@@ -63,6 +67,8 @@ class ModelField:
     other_names: tuple[str, ...] = ()
     is_excluded: bool = False
     is_computed: bool = False
+    is_resolved: bool = True
+    """False if the annotation uses a name that only pydantic can find. `annotation` is then `Any`."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -87,8 +93,25 @@ def is_model(kind: Any) -> bool:
     )
 
 
+def plain_class(kind: Any) -> Any:
+    """The class of a generic model or TypedDict with arguments, such as `Box[int]`. Any other type stays as it is."""
+    origin = get_origin(kind)
+    return origin if is_model(origin) or is_typeddict(origin) else kind
+
+
+def is_unset(value: object) -> bool:
+    """Whether it is msgspec's UNSET or pydantic's MISSING, for which a model writes no field."""
+    return value is msgspec.UNSET or value is getattr(sys.modules.get("pydantic_core"), "MISSING", msgspec.UNSET)
+
+
 def not_a_model(given: object) -> TypeError:
     """The error for a collection of something other than a model."""
+    generic: Any = get_origin(given)
+    if is_model(generic):
+        return TypeError(
+            f"the model is the generic class {generic.__name__} with type arguments, which its objects do not have: "
+            f"use a subclass, such as `class Mine({generic.__name__}[…]): pass`"
+        )
     error = wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", given)
     if not is_mapping(given):
         return error
@@ -145,9 +168,12 @@ def current_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
             for each in struct_fields(model)
         }
     if is_typeddict(model):
-        found = [ModelField(model, name, name, hint) for name, hint in get_type_hints(model).items()]
+        hints = get_type_hints(model)
+        if within is None:  # pydantic ignores the type arguments of the bases
+            hints = {name: as_inherited(model, name, hint) for name, hint in hints.items()}
+        found = [ModelField(model, name, name, hint) for name, hint in hints.items()]
     else:
-        found = list(dataclass_fields(model, within))
+        found = list(dataclass_fields(model))
     return {each.name: with_generated_alias(each, within) for each in found}
 
 
@@ -180,27 +206,30 @@ def struct_fields(model: Any) -> Sequence[msgspec.structs.FieldInfo]:
         raise NameError(message, name=error.name) from None
 
 
-def dataclass_fields(model: Any, within: Any) -> Iterator[ModelField]:
+def dataclass_fields(model: Any) -> Iterator[ModelField]:
     try:
         hints = get_type_hints(model, include_extras=True)
     except NameError:  # pydantic also resolves the names of the function that has defined the class
-        hints = field_hints(model) if within is None else {}
+        hints = field_hints(model)
     for each in dataclasses.fields(model):
         is_required = each.default is each.default_factory is dataclasses.MISSING
         hint = hints.get(each.name, Any)
         annotation = as_inherited(model, each.name, hint)
-        yield ModelField(model, each.name, each.name, annotation, each.default, is_required)
+        yield ModelField(
+            model, each.name, each.name, annotation, each.default, is_required, is_resolved=each.name in hints
+        )
 
 
 def field_hints(model: Any) -> dict[str, Any]:
-    """The types of a dataclass's fields, whatever those of its ClassVars are. Empty if one can't be evaluated."""
+    """The types of a dataclass's fields, whatever those of its ClassVars are, as far as they can be evaluated."""
     declared = {
         name: (it, owner) for owner in inspect.getmro(model)[::-1] for name, it in own_annotations(owner).items()
     }
-    try:
-        return {each.name: evaluated(*declared[each.name]) for each in dataclasses.fields(model)}
-    except NameError:
-        return {}
+    hints = {}
+    for each in dataclasses.fields(model):
+        with suppress(NameError):
+            hints[each.name] = evaluated(*declared[each.name])
+    return hints
 
 
 def own_annotations(owner: type) -> Mapping[str, Any]:
@@ -220,11 +249,24 @@ def as_inherited(model: Any, name: str, hint: Any) -> Any:
     """The type of a field whose class derives from a generic one, such as `Box[Decimal]`."""
     for base in vars(model).get("__orig_bases__", model.__bases__):
         parent = get_origin(base) or base
-        if getattr(parent, "__dataclass_fields__", {}).get(name) is model.__dataclass_fields__[name]:
-            types = dict(zip(getattr(parent, "__parameters__", ()), get_args(base), strict=False))
-            inherited = as_inherited(parent, name, hint)
-            return substituted(inherited, types) if types else inherited
+        if is_typeddict(model):
+            is_inherited = is_typeddict(parent) and get_type_hints(parent).get(name) == hint
+        else:
+            is_inherited = getattr(parent, "__dataclass_fields__", {}).get(name) is model.__dataclass_fields__[name]
+        if is_inherited:
+            return with_arguments_of(base, as_inherited(parent, name, hint))
     return hint
+
+
+def with_arguments_of(generic: Any, annotation: Any) -> Any:
+    """An annotation in a class, with the type arguments that `generic` gives that class.
+
+    >>> class Box[T]: ...
+    >>> with_arguments_of(Box[int], list[Box.__parameters__[0]])
+    list[int]
+    """
+    types = dict(zip(getattr(get_origin(generic), "__parameters__", ()), get_args(generic), strict=False))
+    return substituted(annotation, types) if types else annotation
 
 
 def pydantic_field(model: Any, name: str, field: Any) -> ModelField:
@@ -290,21 +332,53 @@ def alternatives(annotation: Any) -> list[Any]:
         return [kind for each in get_args(annotation) for kind in alternatives(each)]
     if (inner := unwrapped(annotation)) is not None:
         return alternatives(inner)
+    if getattr(annotation, "__name__", "") == "JsonValue" and annotation.__module__.startswith("pydantic."):
+        return [Any]
     for wrapped in ("__supertype__", "__value__"):
         if hasattr(annotation, wrapped):
             return alternatives(getattr(annotation, wrapped))
-    return [NoneType if annotation is None else annotation]
+    return [NoneType if annotation is None else msgspec.UnsetType if is_unset(annotation) else annotation]
 
 
-def element_types(annotation: Any) -> list[Any]:
-    """Like `alternatives`, without None, and with the elements in place of an array."""
-    found = []
+def element_types(annotation: Any, around: tuple[Any, ...] = ()) -> list[Any]:
+    """Like `alternatives`, without None, and with the elements in place of an array. `around` are the outer arrays."""
+    found: list[Any] = []
     for kind in alternatives(annotation):
-        if is_array(kind):
-            found += [each for inner in get_args(kind) or [Any] if inner is not ... for each in element_types(inner)]
-        elif kind not in (NoneType, msgspec.UnsetType):
-            found.append(kind)
+        if is_array(kind) and kind not in around:  # an alias may refer to itself
+            found += [each for inner in element_annotations(kind) for each in element_types(inner, (*around, kind))]
+        elif not is_array(kind) and kind not in (NoneType, msgspec.UnsetType):
+            found.append(Any if is_anything(kind) else kind)
     return found
+
+
+def element_annotations(array: Any) -> list[Any]:
+    """The type arguments of a named tuple describe its elements only if it has no fields of other types."""
+    if any(not isinstance(each, TypeVar) for each in named_tuple_fields(array).values()):
+        return [Any]
+    return [each for each in get_args(array) or [Any] if each is not ...]
+
+
+def named_tuple_fields(kind: Any) -> Mapping[str, Any]:
+    """The annotations of a named tuple's fields. Empty for any other type."""
+    origin = get_origin(kind) or kind
+    names = getattr(origin, "_fields", ()) if is_array(kind) else ()
+    return {name: own_annotations(origin).get(name, Any) for name in names}
+
+
+def is_anything(kind: Any) -> bool:
+    """Whether an annotation loads any JSON as it is, like `Any`."""
+    if isinstance(kind, TypeVar):
+        return not (kind.__bound__ or kind.__constraints__ or kind.has_default())
+    return kind is Any or kind is object
+
+
+def is_understood(kind: Any) -> bool:
+    """Whether one of the `element_types` names a class or values, unlike a type variable or a forward reference."""
+    return get_origin(kind) is Literal or isinstance(get_origin(kind) or kind, type)
+
+
+def types_in(field: ModelField) -> list[Any]:
+    return [field.owner if each is Self else each for each in element_types(field.annotation)]
 
 
 def annotation_parts(annotation: Any) -> list[Any]:
@@ -332,7 +406,7 @@ def annotation_parts(annotation: Any) -> list[Any]:
 def is_array(kind: Any) -> bool:
     container = get_origin(kind) or kind
     is_collection = isinstance(container, type) and issubclass(container, Collection)
-    return is_collection and not issubclass(container, str | bytes | bytearray | Mapping)
+    return is_collection and not issubclass(container, str | bytes | bytearray | memoryview | Mapping | Enum)
 
 
 def is_mapping(kind: Any) -> bool:
@@ -362,16 +436,22 @@ def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list
     names = names or names_of(path)
     within = None
     for depth, name in enumerate(names):
-        kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]
-        models = [each for each in kinds if is_model(each) or is_typeddict(each)]
-        fields = [field for each in models for field in model_fields(each, within).values()]
-        fields += [field for each in models for field in computed_fields(each).values()]
+        kinds = [kind for each in steps[-1] for kind in types_in(each)] if steps else [model]
+        models = [each for each in kinds if is_model(plain_class(each)) or is_typeddict(plain_class(each))]
+        fields = [
+            replace(field, annotation=with_arguments_of(each, field.annotation)) if get_origin(each) else field
+            for each in models
+            for field in model_fields(plain_class(each), within).values()
+        ]
+        fields += [field for each in models for field in computed_fields(plain_class(each)).values()]
         free = [each for each in kinds if each not in models and (each is Any or is_mapping(each))]
         if named := [each for each in fields if each.name == name]:
             owner = named[-1].owner
             check_is_object(owner)
             within = owner if is_pydantic(owner) else within
             steps.append(named)
+        elif steps and (reason := why_closed(steps[-1], name, has_keys=bool(free or fields))):
+            raise ModelMismatch(f"{'.'.join([model.__name__, *names[:depth]])} {reason}", path)
         elif free:
             member = int if get_origin(free[0]) is Counter else (get_args(free[0]) or [Any])[-1]
             steps.append([ModelField(steps[-1][-1].owner, name, name, member)])
@@ -388,6 +468,23 @@ def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list
                 advice += f". A dot within a name needs a backslash: {names[depth - 1]}\\.{name}"
             raise ModelMismatch(f"{place} has no field {name!r}{advice}", path)
     return steps
+
+
+def why_closed(parents: Sequence[ModelField], name: str, *, has_keys: bool) -> str:
+    """Why no path leads to an attribute that the value of a field may well have. Empty if there is no such reason."""
+    tuples = [named_tuple_fields(kind) for each in parents for kind in alternatives(each.annotation)]
+    if places := [list(each).index(name) for each in tuples if name in each]:
+        return f"is a named tuple, which is stored as an array: a filter names {name!r} by its position, {places[0]}"
+    for kind in () if has_keys else (kind for each in parents for kind in types_in(each)):
+        if is_attrs(get_origin(kind) or kind):
+            return "is an attrs class, whose fields no filter, index or patch can name"
+        if not is_understood(kind):
+            return not_understood(kind)
+    return ""
+
+
+def not_understood(annotation: Any) -> str:
+    return f"has the annotation {annotation!r}, which Ringhold does not understand: name the types of its values"
 
 
 def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> str:
@@ -435,7 +532,7 @@ def adopt_defaults(value: Any) -> None:
     inner: Iterable[Any] = ()
     if isinstance(value, msgspec.Struct):
         inner = msgspec.structs.astuple(value)
-    elif isinstance(value, dict):
+    elif isinstance(value, DICT_TYPES):
         inner = value.values()
     elif isinstance(value, list | tuple | set | frozenset):
         inner = value

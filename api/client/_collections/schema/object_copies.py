@@ -15,6 +15,8 @@ from typing import Any
 
 import msgspec
 
+from ringhold.core.language.arguments import DICT_TYPES
+
 from .models import MODELS_CACHED_MAX, SCALARS, is_attrs, is_model, model_fields
 
 DICT_VALUES: Any = type({}.values())
@@ -69,6 +71,8 @@ class _Copier:
             return shallow
         if kind in (tuple, set, frozenset):
             return kind(map(self.copy_of, value))
+        if kind in DICT_TYPES:  # a frozendict, whose values may be lists
+            return kind({name: self.copy_of(each) for name, each in value.items()})
         if isinstance(value, tuple) and hasattr(kind, "_make"):  # a named tuple
             return kind._make(map(self.copy_of, value))
         if isinstance(value, DICT_VALUES):  # pydantic takes it for a list

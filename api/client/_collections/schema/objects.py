@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumType
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -19,12 +19,14 @@ from .annotations import decoded_class, of_model
 from .models import (
     SCALARS,
     ModelField,
+    annotation_parts,
     computed_fields,
     decoded_by_hook,
     is_model,
     is_pydantic,
     is_pydantic_dataclass,
     is_root_model,
+    is_unset,
     mismatch,
     model_fields,
     namesake_problem,
@@ -85,7 +87,7 @@ def values_at(value: Any, names: Sequence[str]) -> Iterator[Any]:
         for name, each in (members(value) or {}).items():
             if key_text(name) == names[0]:
                 yield from values_at(each, names[1:])
-    elif value is not None and value is not msgspec.UNSET:
+    elif value is not None and not is_unset(value):
         yield value
 
 
@@ -290,7 +292,9 @@ def converted_by_msgspec(value: object, annotation: Any) -> Any:
     try:
         return convert(to_microseconds(value, annotation))
     except msgspec.ValidationError:  # only now, because the annotation may ask for the subclass
-        return convert(to_microseconds(base_values(value), annotation))
+        # msgspec takes no member of an enum of integers, unless that derives from int.
+        enums = tuple(each for each in annotation_parts(annotation) if isinstance(each, EnumType))
+        return convert(to_microseconds(base_values(value, enums), annotation))
 
 
 def converted_by_hook(kind: Any, value: object) -> Any:

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
+from enum import Flag
 from types import FunctionType
 from typing import Any, NamedTuple
 
@@ -23,7 +24,16 @@ from ringhold.core.language.indexes.index_derivation import check_defaults
 from ringhold.core.language.indexes.index_fields import IndexField, PathStep
 from ringhold.core.language.values.paths import escaped_name
 
-from .models import NO_DEFAULT, ModelField, annotation_parts, element_types, has_serializer, is_model, is_pydantic
+from .models import (
+    NO_DEFAULT,
+    ModelField,
+    annotation_parts,
+    element_types,
+    has_serializer,
+    is_model,
+    is_pydantic,
+    is_unset,
+)
 from .objects import values_at
 from .plain_models import json_form
 
@@ -158,7 +168,13 @@ def default_json(steps: Sequence[ModelField], within: Any) -> str | None:
 
 
 def reads_numbers_from_text(steps: Sequence[ModelField]) -> bool:
-    """Whether pydantic itself parses stored strings. Application code might accept what a conversion refuses."""
+    """Whether pydantic itself parses stored strings. Application code might accept what a conversion refuses.
+
+    A flag and a field that can be `MISSING` do not count, because the stored indexes on them have no conversion.
+    """
+    parts = annotation_parts(steps[-1].annotation)
+    if any(is_unset(each) or (isinstance(each, type) and issubclass(each, Flag)) for each in parts):
+        return False
     return any(is_pydantic(each.owner) for each in steps) and not any(
         has_serializer(each) or has_early_validator(each) for each in steps
     )

@@ -15,6 +15,7 @@ from uuid import UUID
 
 import msgspec
 
+from ringhold.core.language.arguments import DICT_TYPES
 from ringhold.core.language.subclasses import Exact
 
 from .models import (
@@ -27,6 +28,7 @@ from .models import (
     is_pydantic,
     is_pydantic_dataclass,
     is_root_model,
+    is_unset,
     model_fields,
     unchecked_json,
 )
@@ -35,7 +37,7 @@ from .objects import converted_by_msgspec, is_same
 
 TYPES = (
     *(str, int, float, bool, bytes, Decimal, UUID, Exact.date, Exact.datetime, time, timedelta),
-    *(list, tuple, set, frozenset, dict, Literal, Any, NoneType, msgspec.UnsetType),
+    *(list, tuple, set, frozenset, *DICT_TYPES, Literal, Any, NoneType, msgspec.UnsetType),
 )
 PYDANTIC_TYPES = frozenset({"AwareDatetime", "NaiveDatetime", "AnyUrl", "AnyHttpUrl", "HttpUrl", "EmailStr"})
 CONSTRAINTS = frozenset(
@@ -104,7 +106,7 @@ def is_plain_pydantic_model(model: Any) -> bool:
 
 def is_plain_part(part: Any) -> bool:
     kind = get_origin(part) or part
-    if any(kind is each for each in TYPES) or is_model(kind) or isinstance(kind, EllipsisType | str):
+    if any(kind is each for each in TYPES) or is_model(kind) or isinstance(kind, EllipsisType | str) or is_unset(kind):
         return True
     if isinstance(kind, type):
         return issubclass(kind, Enum) or (is_of_library(kind) and kind.__name__ in PYDANTIC_TYPES)
@@ -138,6 +140,8 @@ def plain_json(field: ModelField, value: object) -> bytes | None:
 
     In a merge patch null removes a field, and an object is merged with the stored one.
     """
+    if is_unset(value):
+        return None
     write_and_load = round_trip_by_pydantic if is_pydantic(field.owner) else round_trip
     try:
         given = value if has_no_validators(field.owner, field.name) else detached(value)

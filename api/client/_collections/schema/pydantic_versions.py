@@ -12,7 +12,7 @@ from typing import Any
 
 from typing_extensions import is_typeddict
 
-from .models import annotation_parts, current_fields, is_model, is_pydantic, is_pydantic_dataclass
+from .models import annotation_parts, current_fields, is_model, is_pydantic, is_pydantic_dataclass, plain_class
 
 OLDEST = (2, 12)
 NEXT_MAJOR = (3, 0)
@@ -41,5 +41,5 @@ def _uses_pydantic(model: Any) -> bool:
         if is_model(kind) or is_typeddict(kind):
             with suppress(NameError):  # it may refer to a class that is defined later
                 parts = [part for each in current_fields(kind).values() for part in annotation_parts(each.annotation)]
-                kinds += [each for each in parts if isinstance(each, type) and each not in kinds]
+                kinds += [each for each in map(plain_class, parts) if isinstance(each, type) and each not in kinds]
     return False

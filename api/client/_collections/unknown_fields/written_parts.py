@@ -29,6 +29,7 @@ from ..schema.models import (
     is_root_model,
     model_fields,
     parsed,
+    plain_class,
     unchecked_json,
 )
 from ..schema.objects import Path, key_text
@@ -222,7 +223,7 @@ class WrittenPart:
     def types(self) -> list[Any]:
         """The types that this part may have, without its own validators. Empty if they are unknown."""
         annotations = [self.field.annotation] if self.field else self.parent.member_types if self.parent else []
-        return [kind for each in annotations for kind in alternatives(each)]
+        return [plain_class(kind) for each in annotations for kind in alternatives(each)]
 
     @cached_property
     def member_types(self) -> list[Any]:

@@ -35,6 +35,7 @@ from ..schema.models import (
     is_attrs,
     is_mapping,
     is_model,
+    is_unset,
     parsed,
     path_choices,
     unchecked_json,
@@ -260,7 +261,7 @@ class ModelPatch:
         if path in self._amounts:
             return self._sum(path, field.default if lacks_parent else present)
         old = default_of(field) if lacks_parent else present
-        old = None if old is msgspec.UNSET else old
+        old = None if is_unset(old) else old
         new = self._edits[path].applied(old)
         if new is old:
             return UNCHANGED
@@ -330,7 +331,7 @@ class ModelPatch:
         place: Path = ()
         rest = path
         while len(place) < len(self._steps[path]) or rest:
-            if value is None or value is msgspec.UNSET:
+            if value is None or is_unset(value):
                 break
             present = members(value) or {}
             name, rest = next_member(rest, path.split(".") if path in self._unescaped else present)

@@ -10,10 +10,8 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, Literal, TypeAlias, get_args, get_origin
 
-import msgspec
-
 from ringhold.api.errors import InvalidRequest, Reason
-from ringhold.core.language.arguments import check_str
+from ringhold.core.language.arguments import DICT_TYPES, check_str
 from ringhold.core.language.documents.json_values import INFINITY, missing_values_in
 from ringhold.core.language.documents.untyped_json import limited_patch_depth
 
@@ -26,6 +24,7 @@ from ..schema.models import (
     is_attrs,
     is_model,
     is_pydantic,
+    is_unset,
     mismatch,
     model_fields,
     namesake_problem,
@@ -50,7 +49,7 @@ from ..unknown_fields.object_snapshots import ARRAYS
 OnLoss: TypeAlias = Literal["refuse", "allow"]
 """What a write does if it would lose a value, such as that of an excluded field."""
 
-UNTYPED = (Any, object, dict, list, tuple, set, frozenset)
+UNTYPED = (Any, object, *DICT_TYPES, list, tuple, set, frozenset)
 
 
 @contextmanager
@@ -310,7 +309,7 @@ def never_meant(value: Any) -> str | None:
 
 def has_json_form(value: object) -> bool:
     try:
-        unchecked_json(None if value is msgspec.UNSET else value)
+        unchecked_json(None if is_unset(value) else value)
     except TypeError, ValueError, RecursionError:
         return False
     return True
