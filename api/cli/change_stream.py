@@ -8,12 +8,12 @@ from pathlib import Path
 from ...core.host.durability import sync_directory_if_supported, write_durably
 from ...core.language.documents.json_forms import parse_token, token_text
 from ...core.wire.watch_token import decode_watch_token
-from ..client import Change, Watch
+from ..client import Change, ChangeKind, Watch
 from ..client._transport.contexts import FILE_BYTES_MAX, read_text
 from ..errors import TRANSIENT_ERRORS, Reason
 from ..views.errors import CommandFailed, print_note
 from ..views.output import OutputFormat, json_line, printable, tab_separated, write_stdout
-from ..views.records import undated_record_fields
+from ..views.records import expiry_json, record_fields
 
 RETRY_PAUSE_S = 0.1
 SAVE_INTERVAL_S = 1.0
@@ -72,8 +72,12 @@ def change_line(form: OutputFormat, change: Change, token: bytes) -> bytes:
         case OutputFormat.JSON:
             fields = {"kind": change.kind, "key": change.key, "partition": change.partition, "version": change.version}
             records = {
-                name: undated_record_fields(each) for name, each in (("record", record), ("previous", previous)) if each
+                name: record_fields(each, change.age_s)
+                for name, each in (("record", record), ("previous", previous))
+                if each
             }
+            if change.kind is ChangeKind.EXPIRE and previous:  # it has no TTL left, and must not pass for a lasting one
+                records["previous"] = {**records["previous"], **expiry_json(0)}
             return json_line({**fields, **records, "token": token_text(token) or None})
         case _:
             values = [record.value if record else b"", *([previous.value] if previous else [])]

@@ -103,6 +103,7 @@ class Change(Generic[Value, Key]):
     """An event reported by a watch. `version` is the partition's revision at the change.
 
     `record` is None unless `kind` is SET. `previous` is None if the record is new or you did not pass `with_previous`.
+    Their `ttl_s` count from the change. If one has a TTL, `age_s` says how old the change was when the node sent it.
     """
 
     kind: ChangeKind
@@ -111,6 +112,7 @@ class Change(Generic[Value, Key]):
     version: int
     record: Record[Value, Key] | None
     previous: Record[Value, Key] | None
+    age_s: float = field(default=0.0, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -110,14 +110,15 @@ def record_plain(found: "Record | bytes") -> bytes:
     return tab_separated([[found] if isinstance(found, bytes) else [found.key, found.value]])
 
 
-def record_fields(record: "Record") -> Json:
-    """A record that was just read. It says when it expires, so that a later import does not revive it."""
-    fields = undated_record_fields(record)
-    return {**fields, "expires_at": expiry_text(record.ttl_s, time.time_ns() // 1_000_000)} if record.ttl_s else fields
+def record_fields(record: "Record", age_s: float = 0) -> Json:
+    """A record as it was `age_s` ago. It says when it expires, so that a later import does not revive it."""
+    versions = record.version, record.create_version
+    fields = record_json(record.key, record.value, record.indexes, record.ttl_s, versions)
+    return {**fields, **expiry_json(record.ttl_s - age_s)} if record.ttl_s else fields
 
 
-def undated_record_fields(record: "Record") -> Json:
-    return record_json(record.key, record.value, record.indexes, record.ttl_s, (record.version, record.create_version))
+def expiry_json(left_s: float) -> Json:
+    return {"expires_at": expiry_text(left_s, time.time_ns() // 1_000_000)}
 
 
 def projection_json(is_projected: bool) -> Json:

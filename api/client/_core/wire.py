@@ -461,7 +461,8 @@ def change_of(change: kv_pb2.Change) -> Change:
     if change.kind not in CHANGE_KINDS:
         raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know changes of kind {change.kind}")
     record, previous = optional_record(change.record), optional_record(change.previous)
-    return Change(CHANGE_KINDS[change.kind], change.key, change.partition, change.version, record, previous)
+    kind = CHANGE_KINDS[change.kind]
+    return Change(kind, change.key, change.partition, change.version, record, previous, change.age_ms / 1000)
 
 
 def optional_record(field: kv_pb2.Record) -> Record | None:

@@ -184,4 +184,5 @@ def changes_of(answer: GroupHistory, after: int) -> GroupChanges:
     """Decode another node's answer. Raises ValueError if it can't be read, or its numbers contradict each other."""
     if answer.compacted > answer.revision or len(answer.changes) > max(0, answer.revision - after):
         raise ValueError("the changes do not fit the revisions")
-    return GroupChanges(answer.revision, answer.compacted, list(map(decode_change, answer.changes)), answer.end)
+    changes = list(map(decode_change, answer.changes))
+    return GroupChanges(answer.revision, answer.compacted, changes, answer.end, answer.log_time_ms)

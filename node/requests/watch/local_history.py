@@ -132,6 +132,7 @@ class LocalHistory:
             assert isinstance(machine, RecordStateMachine)
             read = reply.groups.add(group=group, revision=machine.state.revision, compacted=machine.history.compacted)
             read.catalogs_adopted, read.end = machine.state.catalogs_adopted, machine.state.history_end
+            read.log_time_ms = self._groups.log_time_ms(group)
             changes = machine.history.changes_after(after.get(group, read.revision), self._engine)
             try:
                 while size < REPLY_BYTES_MAX and (change := next(changes, None)) is not None:

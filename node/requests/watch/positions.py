@@ -59,18 +59,22 @@ UNKNOWN_CAUSE = (
 class GroupChanges(NamedTuple):
     """A leader's answer: its latest `revision`, and changes. Its history lacks those up to `compacted`.
 
-    `end` says why, as a `GroupState.HistoryEnd`.
+    `end` says why, as a `GroupState.HistoryEnd`. `log_time_ms` is the time of the answer, or 0 if the leader omits it.
     """
 
     revision: int
     compacted: int
     changes: Sequence[StoredChange]
     end: int = GroupState.HISTORY_END_UNSPECIFIED
+    log_time_ms: int = 0
 
 
 @dataclass(slots=True)
 class Tail:
-    """The last changes of a group, up to `revision`, without gaps. `answered_at` is the time of the last answer."""
+    """The last changes of a group, up to `revision`, without gaps. `answered_at` is the time of the last answer.
+
+    `log_epoch` is the time at which the group's log time was 0, as that answer implies. It is None before the first.
+    """
 
     revision: int
     answered_at: float
@@ -79,11 +83,16 @@ class Tail:
     size: int = 0
     is_requested: bool = False
     watchers: int = 0
+    log_epoch: float | None = None
 
     @property
     def start(self) -> int:
         """The revision before the first change in memory."""
         return self.revision - len(self.changes)
+
+    def log_time_ms(self, now: float) -> int:
+        """The group's present log time, or 0 if it is unknown."""
+        return 0 if self.log_epoch is None else round((now - self.log_epoch) * 1000)
 
 
 class Positions:
@@ -129,6 +138,8 @@ class Positions:
         """
         tail = self.tails[group]
         tail.answered_at, before = now, tail.revision
+        if answer.log_time_ms:
+            tail.log_epoch = now - answer.log_time_ms / 1000
         if answer.compacted > before:  # a gap: all watchers then ask the leader, and learn what they have missed
             tail.revision, tail.changes, tail.size = answer.revision, [], 0
             behind = [(watcher, before) for watcher in self.watchers]
@@ -168,7 +179,9 @@ class Positions:
         """The groups whose next change for a watcher is not in memory, so that their leaders must be asked."""
         return [group for group, position in watcher.positions.items() if position < self.tails[group].start]
 
-    def advance(self, watcher: Watcher, answers: Mapping[int, GroupChanges], response: kv_pb2.WatchResponse) -> bool:
+    def advance(
+        self, watcher: Watcher, answers: Mapping[int, GroupChanges], response: kv_pb2.WatchResponse, now: float
+    ) -> bool:
         """Move a watcher over a page of changes, and add those that it selects. Returns whether more can be read now.
 
         `answers` are those of leaders for `uncached` groups. Raises Compacted, and then changes nothing.
@@ -180,13 +193,16 @@ class Positions:
         for group, position in list(positions.items()):
             tail, partition, version = tails[group], partition_of_group(group), position
             if room > 0:
+                log_time_ms = answers[group].log_time_ms if group in answers else tail.log_time_ms(now)
                 cached = tail.changes[position - tail.start :] if position >= tail.start else ()
                 for change in answers[group].changes if group in answers else cached:
                     if room <= 0:
                         break
                     version, room = version + 1, room - change.size
                     if watcher.selection.includes(change):
-                        add_change(response, change, partition, version, with_previous=watcher.with_previous)
+                        add_change(
+                            response, change, partition, version, log_time_ms, with_previous=watcher.with_previous
+                        )
                 del positions[group]  # if it stays behind, the other groups come first in the next page
             if version != tail.revision:
                 positions[group] = version
@@ -210,7 +226,13 @@ def compacted_error(partition: int, needed: int, answer: GroupChanges) -> Compac
 
 
 def add_change(
-    response: kv_pb2.WatchResponse, change: StoredChange, partition: int, version: int, *, with_previous: bool
+    response: kv_pb2.WatchResponse,
+    change: StoredChange,
+    partition: int,
+    version: int,
+    log_time_ms: int,
+    *,
+    with_previous: bool,
 ) -> None:
     kind = cast("kv_pb2.ChangeKind", change.kind)
     added = response.changes.add(kind=kind, key=change.key, partition=partition, version=version)
@@ -218,3 +240,7 @@ def add_change(
         fill_record(added.record, change.key, change.record)
     if change.previous and with_previous:
         fill_record(added.previous, change.key, change.previous)
+    if change.log_time_ms and (
+        (change.record and change.record.expiry_ms) or (with_previous and added.previous.ttl_ms)
+    ):
+        added.age_ms = max(0, log_time_ms - change.log_time_ms)

@@ -200,7 +200,7 @@ class WatchStream:
             except Overloaded:  # there is no room for them; the watcher tries again with its next report of progress
                 answers = {}
         try:
-            return self._turns.page(watcher, answers, self._watches.topology().cluster_id, hide)
+            return self._turns.page(watcher, answers, self._watches.topology().cluster_id, hide, self._clock.now())
         except Compacted as error:
             return self.refuse(watcher.watch_id, error)
 

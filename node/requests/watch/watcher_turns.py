@@ -150,13 +150,13 @@ class WatcherTurns:
         self._turn, self._ready = deque(self._ready), {}  # now, so that a watcher that can't start blocks no other
 
     def page(
-        self, watcher: Watcher, answers: Mapping[int, GroupChanges], cluster_id: str, hide: Hide | None
+        self, watcher: Watcher, answers: Mapping[int, GroupChanges], cluster_id: str, hide: Hide | None, now: float
     ) -> kv_pb2.WatchResponse | None:
         """The next response of a watcher; None if it has nothing to report. See `Positions.advance`."""
         if not self.is_running(watcher):
             return None
         response = kv_pb2.WatchResponse(watch_id=watcher.watch_id)
-        if self._positions.advance(watcher, answers, response):
+        if self._positions.advance(watcher, answers, response, now):
             self._ready[watcher] = None
         if hide is not None and response.changes:
             hide(response)

@@ -86,7 +86,7 @@ class StoredChangeKind(IntEnum):
 class StoredChange(NamedTuple):
     """One change in the history. Its expiries count from the change, and `size` is what it counts towards limits.
 
-    `derived` are the entries of both records in declared indexes.
+    `derived` are the entries of both records in declared indexes. `log_time_ms` is 0 in a history without terms.
     """
 
     kind: StoredChangeKind
@@ -95,6 +95,7 @@ class StoredChange(NamedTuple):
     previous: StoredRecord | None
     size: int
     derived: Sequence[IndexEntry] = ()
+    log_time_ms: int = 0
 
 
 class Expiries(NamedTuple):
@@ -154,6 +155,7 @@ def decode_change(encoded: bytes) -> StoredChange:
         decode_row(previous) if previous else None,
         size_of(encoded),
         [entry for each in (row, previous) if each for entry in decode_indexes(each[ROW_HEAD_BYTES:], DERIVED)] or (),
+        int.from_bytes(encoded[_CHANGE_HEAD.size : key_at], "big"),
     )
 
 

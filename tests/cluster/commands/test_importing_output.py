@@ -12,6 +12,7 @@ from support.nodes import node_processes, running_nodes
 
 from ringhold import Client, Set
 from ringhold.api.bulk import loading
+from ringhold.core.language.documents.json_forms import token_text
 
 pytestmark = pytest.mark.long
 
@@ -72,6 +73,24 @@ def test_a_printed_record_is_not_revived(ringhold: RunCommand, client: Client, c
     monkeypatch.setattr(loading, "time", SimpleNamespace(time=lambda: time.time() + 7_200))
     ended = ringhold("import", "-", "-o", "json", stdin=printed.out)
     assert (ended.code, json.loads(ended.out)["expired"], contents(client)) == (0, 1, [])
+
+
+def test_a_watch_prints_when_its_records_expire_also_if_it_resumes_later(ringhold: RunCommand, client: Client) -> None:
+    """The token has expired before its change is printed, so neither its record nor the previous one returns."""
+    with client.watch(prefix="token/") as watch:
+        start = token_text(watch.token)
+        client.set("token/2", "long", ttl=3_600)
+        client.set("token/1", "short", ttl=1)
+        assert [next(watch).kind for _ in range(3)].count("expire") == 1
+    printed = ringhold("watch", "--prefix", "token/", f"--resume={start}", "--previous", "--limit", "3", "-o", "json")
+    changes = [json.loads(line) for line in printed.out.splitlines()]
+    records = [json.dumps(change.get("record") or change["previous"]) for change in changes]
+    client.delete_range(whole_cluster=True)
+    ended = ringhold(
+        "import", "-", "--allow-repeated-keys", "--overwrite", "-o", "json", stdin="\n".join(records).encode()
+    )
+    assert (ended.code, json.loads(ended.out)["expired"]) == (0, 2), printed
+    assert [(each.key, 3_000 < each.ttl_s < 3_599.5) for each in client.scan()] == [(b"token/2", True)]
 
 
 def test_a_later_page_is_restored(ringhold: RunCommand, client: Client) -> None:

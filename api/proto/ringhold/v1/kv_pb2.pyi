@@ -770,20 +770,22 @@ class WatchRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class Change(_message.Message):
-    __slots__ = ("kind", "key", "partition", "version", "record", "previous")
+    __slots__ = ("kind", "key", "partition", "version", "record", "previous", "age_ms")
     KIND_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     RECORD_FIELD_NUMBER: _ClassVar[int]
     PREVIOUS_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
     kind: ChangeKind
     key: bytes
     partition: int
     version: int
     record: Record
     previous: Record
-    def __init__(self, kind: _Optional[_Union[ChangeKind, str]] = ..., key: _Optional[bytes] = ..., partition: _Optional[int] = ..., version: _Optional[int] = ..., record: _Optional[_Union[Record, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ...) -> None: ...
+    age_ms: int
+    def __init__(self, kind: _Optional[_Union[ChangeKind, str]] = ..., key: _Optional[bytes] = ..., partition: _Optional[int] = ..., version: _Optional[int] = ..., record: _Optional[_Union[Record, _Mapping]] = ..., previous: _Optional[_Union[Record, _Mapping]] = ..., age_ms: _Optional[int] = ...) -> None: ...
 
 class WatchResponse(_message.Message):
     __slots__ = ("watch_id", "changes", "token", "error", "progress")

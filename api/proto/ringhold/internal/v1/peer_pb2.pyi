@@ -937,20 +937,22 @@ class HistoryRequest(_message.Message):
     def __init__(self, groups: _Optional[_Iterable[int]] = ..., after: _Optional[_Iterable[int]] = ..., wait: bool = ...) -> None: ...
 
 class GroupHistory(_message.Message):
-    __slots__ = ("group", "revision", "compacted", "changes", "catalogs_adopted", "end")
+    __slots__ = ("group", "revision", "compacted", "changes", "catalogs_adopted", "end", "log_time_ms")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COMPACTED_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CATALOGS_ADOPTED_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
+    LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     group: int
     revision: int
     compacted: int
     changes: _containers.RepeatedScalarFieldContainer[bytes]
     catalogs_adopted: int
     end: int
-    def __init__(self, group: _Optional[int] = ..., revision: _Optional[int] = ..., compacted: _Optional[int] = ..., changes: _Optional[_Iterable[bytes]] = ..., catalogs_adopted: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
+    log_time_ms: int
+    def __init__(self, group: _Optional[int] = ..., revision: _Optional[int] = ..., compacted: _Optional[int] = ..., changes: _Optional[_Iterable[bytes]] = ..., catalogs_adopted: _Optional[int] = ..., end: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class HistoryReply(_message.Message):
     __slots__ = ("groups", "leader_hints")

@@ -70,7 +70,7 @@ class Stream:
                 group: GroupChanges(len(self.logs[group]), 0, self.logs[group][step.watcher.positions[group] :])
                 for group in self.positions.uncached(step.watcher)
             }
-            if response := self.turns.page(step.watcher, answers, TOPOLOGY.cluster_id, None):
+            if response := self.turns.page(step.watcher, answers, TOPOLOGY.cluster_id, None, 0):
                 return response
         return None
 
@@ -186,9 +186,9 @@ def test_a_gap_in_the_tail_is_not_skipped() -> None:
     stream.read()
     assert stream.positions.accept(FIRST, gap, 0) == [watcher]
     assert stream.positions.uncached(watcher) == [FIRST]
-    assert not stream.positions.advance(watcher, {}, WatchResponse())
+    assert not stream.positions.advance(watcher, {}, WatchResponse(), 0)
     with pytest.raises(Compacted) as caught:
-        stream.positions.advance(watcher, {FIRST: gap}, WatchResponse())
+        stream.positions.advance(watcher, {FIRST: gap}, WatchResponse(), 0)
     assert (caught.value.details["oldest_version"], watcher.positions) == ("6", {FIRST: 0})
 
 
@@ -201,7 +201,7 @@ def test_a_watcher_that_is_replaced_during_its_turn_gets_nothing() -> None:
     assert stream.turns.next_step(0) == ServeWatcher(watcher)
     stream.turns.remove(watcher)
     stream.add(1, prefix=b"b")
-    assert stream.turns.page(watcher, {}, TOPOLOGY.cluster_id, None) is None
+    assert stream.turns.page(watcher, {}, TOPOLOGY.cluster_id, None, 0) is None
 
 
 def test_a_tail_is_dropped_when_it_is_neither_watched_nor_requested() -> None:
