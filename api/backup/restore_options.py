@@ -22,10 +22,12 @@ class RestoreOptions:
     """Restores the last restore point or backup up to this timezone-aware time. `backup_id` then selects the base."""
     prefix: Text = b""
     """Restores only these keys, and no users. The cluster may have other keys."""
+    key: Text | None = None
+    """Restores only this record, and no users or indexes. The cluster may have other keys."""
     to_prefix: Text = b""
     """Restores copies whose keys have this prefix in place of `prefix`, without users or declared indexes."""
     overwrite: bool = False
-    """First deletes all records in the cluster or under the target prefix, including those not in the backup."""
+    """First deletes all records in the cluster or under the target prefix or key, including those not in the backup."""
     only_missing: bool = False
     """Keeps all records that the cluster has."""
     ttl: TtlMode | None = None
@@ -46,6 +48,8 @@ def check_options(options: RestoreOptions) -> None:
     to_prefix = to_bytes("to_prefix", options.to_prefix)
     if options.at is not None:
         time_ms_of(options.at)
+    if options.key is not None:
+        check_key(options.key, options)
     if options.overwrite and options.only_missing:
         raise InvalidBackupOptions("--overwrite deletes the records that --only-missing keeps: choose one")
     if to_prefix and to_bytes("prefix", options.prefix).startswith(to_prefix):
@@ -60,3 +64,10 @@ def check_options(options: RestoreOptions) -> None:
         raise InvalidBackupOptions("--bytes-per-s-max is at least 1")
     if not options.retry_for_s >= 0:
         raise InvalidBackupOptions("--retry-for is at least 0")
+
+
+def check_key(key: Text, options: RestoreOptions) -> None:
+    if not to_bytes("key", key):
+        raise InvalidBackupOptions("--key is empty; omit it to restore all keys")
+    if options.prefix or options.to_prefix or options.with_users:
+        raise InvalidBackupOptions("--key restores one record under its own key: omit the prefixes and --with-users")

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from ...core.language.arguments import to_bytes
 from ...core.language.indexes.index_definitions import SIGNED_RULES, without_sign
-from ...core.wire.restore_positions import RestorePosition, position_in, position_key
+from ...core.wire.restore_positions import RestorePosition, position_in
 from ...ring.access import AccessOperation, Right
 from ...ring.hashing import hashed_part
 from ..client import Client, DeclaredIndex
@@ -32,7 +32,7 @@ from .errors import RestoreRefused
 from .restore_options import RestoreOptions, check_options
 from .restored_access import lacking_in, missing_access, shares_a_token
 from .retrier import Retrier
-from .saved_positions import count_records, has_records
+from .saved_positions import Span, count_records, has_records
 from .selection import Selection, missing_among
 from .workers import BackupEvents
 
@@ -47,6 +47,8 @@ class Survey:
     with_ttl: int = 0
     expired: int = 0
     present: int = 0
+    wants_prefix: bool = False
+    """Whether the prefix is itself a wanted key, so that the user may mean only that record."""
 
     @property
     def total(self) -> int:
@@ -94,9 +96,11 @@ class RestorePlanner:
         self._options = options
         self._events = events
         self._retrier = Retrier(options.retry_for_s, events.note)
-        self._prefix = to_bytes("prefix", options.prefix)
+        self._prefix = to_bytes("key", options.key) if options.key else to_bytes("prefix", options.prefix)
         self._to_prefix = to_bytes("to_prefix", options.to_prefix)
         self._target = self._to_prefix or self._prefix
+        self._is_key = bool(options.key)
+        self._read, self._written = Span(self._prefix, self._is_key), Span(self._target, self._is_key)
         self._at_ms = None if options.at is None else time_ms_of(options.at)
         self._warned: set[str] = set()
         self._unfinished: list[RestorePosition] = []
@@ -114,8 +118,8 @@ class RestorePlanner:
         position = self._with_options(saved or self._first_position(chain))
         is_resumed = saved is not None and not saved.is_deleting
         keeps_records = is_resumed or position.only_missing
-        if not keeps_records and not options.overwrite and call(has_records, client, self._target):
-            where = "has records under this prefix" if self._target else "is not empty"
+        if not keeps_records and not options.overwrite and call(has_records, client, self._written):
+            where = f"has records {self._written.place}" if self._target else "is not empty"
             raise RestoreRefused(
                 f"the cluster {where}. To keep its records, add --only-missing. To delete them and restore the "
                 "backup, add --overwrite"
@@ -132,7 +136,11 @@ class RestorePlanner:
         if position.with_users and not self._target:
             access = call(missing_access, client, chain.inventory.access, caller)
         selection = Selection(
-            inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
+            inventory=chain.inventory,
+            prefix=self._prefix,
+            to_prefix=self._to_prefix,
+            ttl=position.ttl,
+            is_key=self._is_key,
         )
         # A failed index refuses no records.
         idle = [each for each in own if each.state == "FAILED"]
@@ -144,7 +152,12 @@ class RestorePlanner:
         with closing(IndexCheck(enforced=enforced, idle=idle, new=new)) as index_check:
             survey = self._survey(chain, selection, position, index_check, contested)
         if self._target and not survey.total:  # with --overwrite a misspelt prefix would only delete
-            raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
+            raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record {self._read.place}")
+        if survey.wants_prefix and survey.wanted > 1 and position.only_missing and not (self._to_prefix or is_resumed):
+            raise RestoreRefused(
+                f"--prefix is the key of a missing record, and {survey.wanted - 1} more with longer keys would return "
+                "too. To restore only that record, use --key. To restore the others as well, then repeat this command"
+            )
         if self._to_prefix and not is_resumed:
             self._check_copies_stay_apart([each for each in declared if each.name in index_check.entered])
         unfit = {each.name: index_check.unfit[each.name] for each in indexes if each.name in index_check.unfit}
@@ -162,7 +175,7 @@ class RestorePlanner:
             options=options,
             prefix=self._prefix,
             records=survey.wanted,
-            deleted=call(count_records, client, self._target) if options.overwrite and not is_resumed else 0,
+            deleted=call(count_records, client, self._written) if options.overwrite and not is_resumed else 0,
             indexes=indexes,
             access=access,
             position=position,
@@ -208,7 +221,7 @@ class RestorePlanner:
                 )
             return False
         # A recovery, a promotion or a restore gives a cluster another id.
-        if lacking and shares_a_token(present, inventory.access) and has_records(client, b""):
+        if lacking and shares_a_token(present, inventory.access) and has_records(client, Span()):
             raise RestoreRefused(
                 f"this cluster continues the backup's, and lacks {lacking} of its users, roles and tokens, which may "
                 "have been deleted on purpose. To leave them out, add --no-users. To add them, add --with-users"
@@ -220,7 +233,7 @@ class RestorePlanner:
         manifest = chain.inventory.manifest
         is_named = self._at_ms == manifest.created_ms or (self._at_ms is None and self._options.backup_id is not None)
         for other in self._unfinished:
-            if other.prefix.startswith(self._prefix) or self._prefix.startswith(other.prefix):
+            if self._read.covers(other.prefix) or Span(other.prefix, other.is_key).covers(self._prefix):
                 doubt = f"this backup may lack records: it was made during the restore of {other.describe()}"
                 refuse_unless_named(doubt, manifest.created_ms, self._events.note, is_named=is_named)
 
@@ -261,7 +274,7 @@ class RestorePlanner:
         options = self._options
         if options.overwrite and not options.resume:
             return None
-        key = position_key(self._target)
+        key = self._written.position_key
         record = self._retrier.call(lambda: self._client.get(key, default=None))
         if record is None:
             if options.resume:
@@ -294,6 +307,7 @@ class RestorePlanner:
             position,
             prefix=self._prefix,
             to_prefix=self._to_prefix,
+            is_key=self._is_key,
             only_missing=self._options.only_missing or position.only_missing,
             with_users=position.with_users if self._options.with_users is None else self._options.with_users,
             ttl=self._options.ttl or position.ttl,
@@ -306,7 +320,7 @@ class RestorePlanner:
         present = {each.name: each for each in declared}
         indexes = []
         for index in archived:
-            if self._to_prefix or not index.prefix.startswith(self._prefix):
+            if self._to_prefix or not self._read.covers_prefix(index.prefix):
                 continue
             definition_of(index)  # raises Unsupported for a definition of a later release
             differs = f"the cluster has another index {index.name} than the backup"
@@ -320,7 +334,7 @@ class RestorePlanner:
         return indexes
 
     def _stays(self, key: bytes) -> bool:
-        return not (self._options.overwrite and key.startswith(self._target))
+        return not (self._options.overwrite and self._written.covers(key))
 
     def _check_names_are_free(self, names: set[str]) -> None:
         """Check that no record that stays has an explicit entry under one of these names, which blocks declaring it."""
@@ -337,7 +351,7 @@ class RestorePlanner:
         """The unique indexes in which a record that stays may have the value of a restored one."""
         names = []
         for index in enforced:
-            lies_within = index.prefix.startswith(self._target)
+            lies_within = self._written.covers_prefix(index.prefix)
             has_rivals = self._options.only_missing if lies_within else self._target.startswith(index.prefix)
             if not index.unique or not has_rivals:
                 continue
@@ -369,6 +383,7 @@ class RestorePlanner:
                 survey.present += len(live) - len(wanted)
                 survey.wanted += len(wanted)
                 survey.with_ttl += sum(1 for each in wanted if each.ttl_ms)
+                survey.wants_prefix |= any(each.key == self._prefix for each in wanted)
                 limit_check.observe(wanted)
                 unique_values = index_check.observe(wanted)
                 for name in contested:

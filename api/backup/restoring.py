@@ -72,7 +72,7 @@ class BackupRestorer:
         self._events = events
         self._retrier = Retrier(plan.options.retry_for_s, events.note)
         self._writer = BatchWriter(client=client, plan=plan, retrier=self._retrier)
-        self._record = PositionRecord(client, plan.selection.target)
+        self._record = PositionRecord(client, plan.selection.written)
         self._position = plan.position
         self._lock = Lock()
         """Guards `_position`, which several threads advance."""
@@ -164,7 +164,7 @@ class BackupRestorer:
             self._end_skipped_versions()  # of an unfinished restore
             self._position = self._position.deleting()
             call(self._save_position)
-        call(delete_records, self._client, self._plan.selection.target)
+        call(delete_records, self._client, self._plan.selection.written)
         self._position = self._position.after_deletion()
 
     def _end_skipped_versions(self) -> None:
@@ -259,7 +259,7 @@ class BackupRestorer:
         """A lower bound for the restored records deleted since. Other records under the prefix can hide a deletion."""
         counters = self._writer.counters
         self._events.progress("counting", counters.total, self._plan.survey.total)
-        present = self._retrier.call(count_records, self._client, self._plan.selection.target)
+        present = self._retrier.call(count_records, self._client, self._plan.selection.written)
         duration_ms = 1000 * (time.time() - self._began_s)
         return max(0, counters.lasting(duration_ms + CLOCK_SKEW_MS_MAX) - present)
 

@@ -1,6 +1,7 @@
 """Saves a restore's progress, its *position*, as a record in the cluster, and counts or deletes the other records."""
 
 import secrets
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -13,6 +14,28 @@ from .errors import RestoreSuperseded
 WRITER_BYTES = 16
 
 
+class Span(NamedTuple):
+    """The keys that a restore reads or writes: those with a `prefix`, or with `is_key` only that one."""
+
+    prefix: bytes = b""
+    is_key: bool = False
+
+    def covers(self, key: bytes) -> bool:
+        return key == self.prefix if self.is_key else key.startswith(self.prefix)
+
+    def covers_prefix(self, prefix: bytes) -> bool:
+        return not self.is_key and prefix.startswith(self.prefix)
+
+    @property
+    def position_key(self) -> bytes:
+        """A restore of one key must not take over the position of an unfinished restore of that prefix."""
+        return position_key(b"\0key\0" + self.prefix if self.is_key else self.prefix)
+
+    @property
+    def place(self) -> str:
+        return "under this key" if self.is_key else "under this prefix"
+
+
 class PositionRecord:
     """The record with the position of a restore. A call can be repeated after a RingholdError.
 
@@ -20,8 +43,8 @@ class PositionRecord:
     they may have deleted the restored records too.
     """
 
-    def __init__(self, client: Client, target: bytes) -> None:
-        self.key = position_key(target)
+    def __init__(self, client: Client, target: Span) -> None:
+        self.key = target.position_key
         self._client = client
         self._writer = secrets.token_bytes(WRITER_BYTES)
         self._is_taken = False
@@ -70,17 +93,26 @@ def position_keys(client: Client, prefix: bytes) -> list[bytes]:
     return [each.key for each in found if each.key.startswith(prefix) and position_in(each.key, each.value)]
 
 
-def count_records(client: Client, prefix: bytes) -> int:
-    return client.count(prefix=prefix) - len(position_keys(client, prefix))
+def count_records(client: Client, span: Span) -> int:
+    if span.is_key:
+        return int(client.exists(span.prefix))
+    return client.count(prefix=span.prefix) - len(position_keys(client, span.prefix))
 
 
-def has_records(client: Client, prefix: bytes) -> bool:
+def has_records(client: Client, span: Span) -> bool:
+    prefix = span.prefix
+    if span.is_key:
+        return client.exists(prefix)
     positions = position_keys(client, prefix)
     return any(key not in positions for key in client.scan(prefix=prefix, keys_only=True, limit=len(positions) + 1))
 
 
-def delete_records(client: Client, prefix: bytes) -> None:
-    """Delete the records under a prefix, except positions. A restore of all keys spares only its own position."""
+def delete_records(client: Client, span: Span) -> None:
+    """Delete the records of a span, except positions. A restore of all keys spares only its own position."""
+    prefix = span.prefix
+    if span.is_key:
+        client.delete(prefix)
+        return
     start = prefix
     for key in position_keys(client, prefix) if prefix else [position_key(b"")]:
         if start < key:

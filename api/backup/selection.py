@@ -10,6 +10,7 @@ from ..client import Client
 from ..limits import MIB
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedRecord, BackupInventory
+from .saved_positions import Span
 
 BATCH_RECORDS = 1_000
 BATCH_BYTES = 1 * MIB
@@ -27,11 +28,17 @@ class Selection:
     prefix: bytes
     to_prefix: bytes
     ttl: TtlMode
+    is_key: bool = False
+    """Whether `prefix` is the only key."""
 
     @property
     def target(self) -> bytes:
         """The prefix of all keys that the restore writes."""
         return self.to_prefix or self.prefix
+
+    @property
+    def written(self) -> Span:
+        return Span(self.target, self.is_key)
 
     @property
     def revisions(self) -> list[int]:
@@ -44,8 +51,8 @@ class Selection:
 
     def batches(self, records: Iterable[ArchivedRecord]) -> Iterator[list[ArchivedRecord]]:
         """The selected records, without the progress records of other restores, which would look unfinished here."""
-        under_prefix = (each for each in records if each.key.startswith(self.prefix))
-        return in_batches(each for each in under_prefix if not position_in(each.key, each.value))
+        covers = Span(self.prefix, self.is_key).covers
+        return in_batches(each for each in records if covers(each.key) and not position_in(each.key, each.value))
 
     def target_key(self, key: bytes) -> bytes:
         return self.to_prefix + key.removeprefix(self.prefix) if self.to_prefix else key

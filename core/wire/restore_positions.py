@@ -44,6 +44,8 @@ class RestorePosition(msgspec.Struct, frozen=True):
     at_ms: int | None = None
     point: str = ""
     """The restore point that was chosen for `at_ms`. A later choice might be another one."""
+    is_key: bool = False
+    """Whether `prefix` is the only key that is restored."""
 
     def has_passed(self, segment: int, key: bytes) -> bool:
         return segment < self.next_segment and key <= self.last_keys.get(segment, key)
@@ -80,7 +82,7 @@ class RestorePosition(msgspec.Struct, frozen=True):
         >>> RestorePosition("1", [], prefix=b"a/", to_prefix=b"b/").describe()
         "backup 1 with --prefix 'a/' --to-prefix 'b/'"
         """
-        flags = {"--prefix": self.prefix, "--to-prefix": self.to_prefix}
+        flags = {"--key" if self.is_key else "--prefix": self.prefix, "--to-prefix": self.to_prefix}
         given = " ".join(f"{flag} {format_key(value)}" for flag, value in flags.items() if value)
         return f"backup {self.backup_id} with {given}" if given else f"backup {self.backup_id}"
 

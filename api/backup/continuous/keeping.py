@@ -14,7 +14,7 @@ from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..restored_quotas import present_quotas
 from ..retrier import Retrier
-from ..saved_positions import has_records
+from ..saved_positions import Span, has_records
 from ..snapshots import BEGIN_TIMEOUT_S
 from ..stores import DirectoryStore
 from ..workers import BackupEvents
@@ -49,8 +49,10 @@ def keep_standby(
     events = events or BackupEvents()
     stop = stop or Event()
     check_options(options)
-    if options.backup_id or options.at or options.prefix or options.to_prefix or options.only_missing:
-        raise InvalidBackupOptions("--follow copies all records: omit --id, --at, the prefixes and --only-missing")
+    if options.backup_id or options.at or options.key or options.prefix or options.to_prefix or options.only_missing:
+        raise InvalidBackupOptions(
+            "--follow copies all records: omit --id, --at, --key, the prefixes and --only-missing"
+        )
     retrier = Retrier(inf, events.note)
     point = first_point(destination, events, stop)
     try:
@@ -115,7 +117,7 @@ def begin_standby(
     is_new = mode.kind != ClusterMode.KIND_STANDBY
     move = move_to_reverse(cluster_id, mode, point)
     position = position_to_continue(mode, point, options, goes_back=move is not None)
-    if is_new and not options.overwrite and call(has_records, client, b""):
+    if is_new and not options.overwrite and call(has_records, client, Span()):
         raise RestoreRefused(NOT_EMPTY)
     if is_new:
         position = call(initial_position, client, position, point, move, options, events)
@@ -134,7 +136,7 @@ def begin_standby(
         if error.reason != Reason.MODE_CHANGED:
             raise
         raise RestoreRefused("another command is changing this cluster, such as a second `restore --follow`") from error
-    if is_new and not options.overwrite and call(has_records, client, b""):  # a client has written during the checks
+    if is_new and not options.overwrite and call(has_records, client, Span()):  # a client has written during the checks
         as_before = next_mode(standby.mode, mode.kind)
         as_before.position, as_before.brief_position = mode.position, next_mode(mode, mode.kind).brief_position
         call(client.admin.backups.change_mode, as_before)

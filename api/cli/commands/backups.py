@@ -71,6 +71,7 @@ class RestoreFlags(NamedTuple):
         bool, option("--follow", "Make the cluster a standby that keeps applying a continuous backup.")
     ] = False
     prefix: Annotated[str | None, option("--prefix P", "Restore only the keys that start with P, and no users.")] = None
+    key: Annotated[str | None, option("--key KEY", "Restore only this record, and no users or indexes.")] = None
     to_prefix: Annotated[
         str | None, option("--to-prefix Q", "Restore under a different prefix, replacing P with Q in each key.")
     ] = None
@@ -78,7 +79,7 @@ class RestoreFlags(NamedTuple):
         False
     )
     overwrite: Annotated[
-        bool, option("--overwrite", "First delete all records, or all under P (or Q), after confirmation.")
+        bool, option("--overwrite", "First delete all records, or those of KEY, P or Q, after confirmation.")
     ] = False
     ttl: Annotated[
         TtlChoice | None,
@@ -171,6 +172,7 @@ def list_backups(
     "restore",
     "ringhold backup restore /var/backups/ringhold",
     "ringhold backup restore /var/backups/ringhold --prefix order/ --only-missing",
+    "ringhold backup restore /var/backups/ringhold --key order/17",
     "ringhold backup restore /var/backups/ringhold --at 2026-01-31T14:30:00Z",
     "ringhold backup restore s3://backups/shop --key-file backup.key --prefix order/ --overwrite",
 )
@@ -183,7 +185,7 @@ def restore_backup(
     yes: Annotated[bool, option("--yes -y", "With --overwrite, delete without asking.")] = False,
     dry_run: Annotated[bool, option("--dry-run", "Check the backup and the cluster, and change nothing.")] = False,
 ) -> None:
-    """Restore a backup into an empty cluster, or into one prefix of a running cluster.
+    """Restore a backup into an empty cluster, or one prefix or key into a running cluster.
 
     The whole backup is verified before anything changes. The cluster can have any size, engine and number of
     partitions. The backup's users are added, unless the cluster is the backup's own. If there are later restore points,
@@ -232,6 +234,7 @@ def restore_options(flags: RestoreFlags) -> "RestoreOptions":
         backup_id=flags.backup_id,
         at=None if flags.at is None else moment_of(flags.at),
         prefix=as_bytes(flags.prefix or ""),
+        key=None if flags.key is None else as_bytes(flags.key),
         to_prefix=as_bytes(flags.to_prefix or ""),
         overwrite=flags.overwrite,
         only_missing=flags.only_missing,

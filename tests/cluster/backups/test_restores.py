@@ -351,6 +351,37 @@ def test_copies_change_no_original_and_no_query(client, destination, restore, be
     assert restore(*flags, "--only-missing")["records"] == 1
 
 
+def test_one_key_is_restored_without_its_neighbours(client, destination, restore, before_batch):
+    client.set("r/1", "backed up")
+    backup.create_backup(client, destination)
+    client.delete_range(prefix="r/1")
+    client.set("r/11", "newer")
+    restore("--prefix", "r/1", "--only-missing", code=1, says="9 more with longer keys would return too")
+    assert restore("--key", "r/1")["records"] == 1
+    client.set("r/1", "changed")
+    restore("--key", "r/1", code=1, says="has records under this key")
+    assert restore("--key", "r/1", "--only-missing")["kept"] == 1
+    before_batch(0, interrupt)
+    restore("--key", "r/1", "--overwrite", code=130)
+    restore("--key", "r/1", code=1, says="with --key 'r/1'")
+    assert restore("--key", "r/1", "--resume")["records"] == 1
+    assert values(client, "r/1") == {b"r/1": b"backed up", b"r/11": b"newer"}
+    assert restore("--prefix", "r/1", "--only-missing")["records"] == 9
+    restore("--key", "r/", "--overwrite", code=1, says="has no record under this key")
+    restore("--key", "", "--overwrite", code=2, says="is empty")
+    restore("--key", "r/1", "--prefix", "r/", code=2, says="omit the prefixes")
+
+
+def test_one_key_takes_no_unique_value_from_another_record(client, destination, restore):
+    declare_unique(client)
+    backup.create_backup(client, destination)
+    client.set("r/10", '{"n": -1}')
+    client.set("r/100", RECORDS[b"r/10"])
+    before = values(client)
+    restore("--key", "r/10", "--overwrite", code=1, says="the record 'r/100' has its value")
+    assert values(client) == before
+
+
 def test_options_that_would_do_harm_change_nothing(client, destination, restore):
     declare_unique(client)
     backup.create_backup(client, destination)
