@@ -26,6 +26,10 @@ COMPARED_BYTES = 6
 `partial_result_checksum`."""
 
 
+class TokenOfOtherQuery(InvalidRequest):
+    """An intact token has another checksum than the query."""
+
+
 def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
     """8 bytes that identify a query, so that a token is not used for another one: xxh3_64 of the length-prefixed parts.
 
@@ -80,9 +84,10 @@ def decode_position(token: bytes, checksum: bytes) -> bytes:
     if body[0] != FORMAT:
         raise invalid_token(f"the page token has the unknown format {body[0]}")
     if not belongs_to(token, checksum):
-        raise invalid_token(
+        raise TokenOfOtherQuery(
+            Reason.BAD_PAGE_TOKEN,
             "the page token belongs to another query: use the same index, bounds and order, or begin again if the "
-            "definition of the index has changed"
+            "definition of the index has changed",
         )
     return body[HEADER_BYTES:]
 

@@ -6,7 +6,7 @@ A filter is plain JSON here: a dict, or its text. Operands in Extended JSON stay
 import json
 import random
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from operator import ge, gt, le, lt
@@ -17,6 +17,8 @@ from uuid import UUID
 from ringhold.api.client._core.wire import CheckedFilter
 
 ABSENT = object()
+ANY_ZONE = "any"
+"""With this `$zone`, every comparison with a stored time without an offset holds."""
 ORDERS = {"$lt": lt, "$lte": le, "$gt": gt, "$gte": ge}
 TYPED = ("$date", "$numberDecimal", "$uuid", "$caseless")
 LOGICAL = {"$and": all, "$or": any, "$nor": lambda results: not any(results)}
@@ -58,6 +60,49 @@ def matches(wanted: dict[str, Any] | str | None, value: bytes) -> bool:
     return isinstance(document, dict) and holds(written, document)
 
 
+def outcome(written: dict[str, Any], value: bytes) -> bool | None:
+    """Whether a record matches the filter of a call. None if that depends on a stored time without an offset."""
+
+    def assuming(is_favorable: bool) -> bool:
+        def change(operand: Any, _path: str, is_negated: bool) -> Any:
+            is_open = is_moment(operand) and "$zone" not in operand
+            return operand | {"$zone": ANY_ZONE} if is_open and is_negated != is_favorable else operand
+
+        return matches(with_operands(written, change), value)
+
+    return result if (result := assuming(True)) == assuming(False) else None
+
+
+def borrowing(written: dict[str, Any], numbers: Sequence[str], zones: dict[str, str]) -> dict[str, Any]:
+    """The filter as it is read if indexes declare `:number` for some paths, and an offset as the zone of others."""
+
+    def change(operand: Any, path: str, _is_negated: bool) -> Any:
+        if type(operand) in (int, float) and path in numbers:
+            return {"$numberDecimal": str(operand)}
+        return {"$zone": zones[path]} | operand if is_moment(operand) and path in zones else operand
+
+    return with_operands(written, change)
+
+
+def is_moment(operand: Any) -> bool:
+    return isinstance(operand, dict) and "$date" in operand and not DAY.fullmatch(operand["$date"])
+
+
+def with_operands(written: Any, change: Callable[[Any, str, bool], Any], path: str = "", negated: bool = False) -> Any:
+    """A filter with `change(operand, its path, whether it is negated)` in place of each single operand."""
+    if isinstance(written, list):
+        return [with_operands(each, change, path, negated) for each in written]
+    if not isinstance(written, dict) or written.keys() & TYPED:
+        return change(written, path, negated)
+    changed = dict(written)
+    for name in written.keys() - {"$size", "$type", "$exists"}:
+        inner = path if name.startswith("$") else f"{path}.{name}".lstrip(".")
+        changed[name] = with_operands(
+            written[name], change, inner, negated != (name in ("$ne", "$nin", "$not", "$nor"))
+        )
+    return changed
+
+
 def holds(written: dict[str, Any], document: Any) -> bool:
     return all(
         LOGICAL[name](holds(each, document) for each in condition)
@@ -89,7 +134,7 @@ def reached(found: Any, path: Sequence[str]) -> list[Any]:
 
 
 def is_operators(condition: Any) -> bool:
-    return isinstance(condition, dict) and any(name[:1] == "$" and name not in TYPED for name in condition)
+    return isinstance(condition, dict) and any(name[:1] == "$" and name not in (*TYPED, "$zone") for name in condition)
 
 
 def meets(ends: list[Any], condition: Any, *, unwinds: bool) -> bool:
@@ -101,6 +146,8 @@ def meets(ends: list[Any], condition: Any, *, unwinds: bool) -> bool:
 def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -> bool:
     values = ends + [element for end in ends if unwinds and type(end) is list for element in end]
     if name in ORDERS:
+        if any(is_assumed(each, operand) for each in values):
+            return True
         return any(pair is not None and ORDERS[name](*pair) for pair in (comparable(it, operand) for it in values))
     rules = {
         "$eq": lambda: any(is_equal(each, operand) or (operand is None and each is ABSENT) for each in values),
@@ -147,7 +194,11 @@ def is_equal(value: Any, operand: Any) -> bool:
         return has_names and all(is_equal(value[name], operand[name]) for name in operand)
     if isinstance(operand, bool | None):
         return value is operand
-    return (pair := comparable(value, operand)) is not None and bool(pair[0] == pair[1])
+    return is_assumed(value, operand) or ((pair := comparable(value, operand)) is not None and pair[0] == pair[1])
+
+
+def is_assumed(value: Any, operand: Any) -> bool:
+    return is_moment(operand) and operand.get("$zone") == ANY_ZONE and moment_of(f"{value}Z") is not None
 
 
 def comparable(value: Any, operand: Any) -> tuple[Any, Any] | None:
@@ -164,7 +215,7 @@ def comparable(value: Any, operand: Any) -> tuple[Any, Any] | None:
             moment = moment_of(value) or moment_of(f"{value}Z")
             return moment and (moment.date(), date.fromisoformat(text))
         case {"$date": text}:
-            moment = moment_of(value)
+            moment = moment_of(value) or moment_of(f"{value}{operand.get('$zone', '')}")
             return moment and (moment, moment_of(text))
         case str():
             return (value, operand) if isinstance(value, str) else None

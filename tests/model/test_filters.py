@@ -4,10 +4,16 @@ import json
 import random
 
 import pytest
-from model.filters import MODEL_VOCABULARY, Vocabulary, draw_filter, matches
+from model.filters import MODEL_VOCABULARY, Vocabulary, borrowing, draw_filter, matches, outcome
 from model.worlds import FIELDS, TEXTS
 
-from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.filters.missing_offsets import OffsetNeeded
+from ringhold.core.language.filters.parsing import parse_call_filter, parse_filter
+from ringhold.core.language.filters.readings import with_readings
+from ringhold.core.language.indexes.conversions import Conversion
+from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.slicing import finished
+from ringhold.node.state.reading.sieve import Sieve
 
 pytestmark = pytest.mark.long
 
@@ -21,6 +27,8 @@ TYPED_OPERANDS = (
     *({"$numberDecimal": "1.5"}, {"$numberDecimal": "9"}, 1.5, 10, "10"),
     *({"$date": "2026-01-31"}, {"$date": "2026-02-01"}, {"$date": "2026-02-01T01:30:00+01:00"}, {"$uuid": UUID_TEXT}),
 )
+
+BORROWED_PATHS = ((["a", "a.a"], ["b"]), (["b"], ["a", "a.a"]))
 
 
 def check(words, values):
@@ -53,3 +61,33 @@ def test_operands_in_extended_json_match_what_the_reference_matches():
     check(
         Vocabulary(paths=("a", "b", "a.a"), inner_paths=("a",), bounds=TYPED_OPERANDS, prefixes=("1", "20")), documents
     )
+
+
+def test_the_filter_of_a_call_raises_only_if_a_time_without_an_offset_decides():
+    """With and without borrowed readings, and in each of the three forms of a test."""
+    noon, naive = {"$date": "2026-01-31T12:00:00Z"}, "2026-01-31T12:00:00"
+    times = (naive, "2026-01-31 13:00", "2026-01-31T12:00:00Z", "2026-01-31T09:00:00+01:00")
+    values = (*times, "10", 1.5, None, [naive, "1.50"], [naive, times[2]], {"a": naive}, [{"a": naive}, {"a": "10"}])
+    documents = [json.dumps({"a": first, "b": second}).encode() for first in values for second in values]
+    bounds = (noon, noon, noon | {"$zone": "+02:00"}, {"$date": "2026-01-31"}, 1.5, 10)
+    others = (None, [noon, 1.5], {"a": noon}, [noon] * 40)
+    words = Vocabulary(paths=("a", "b", "a.a"), inner_paths=("a",), bounds=bounds, others=others, prefixes=("20",))
+    dice, results = random.Random(2), []
+    for _ in range(600):
+        written = draw_filter(dice, words)
+        numbers, zoned = (dice.sample(paths, dice.randint(0, 1)) for paths in dice.choice(BORROWED_PATHS))
+        readings = {tuple(each.split(".")): Conversion.NUMBER for each in numbers}
+        readings |= {tuple(each.split(".")): TimeZone.parse("+01:00") for each in zoned}
+        parsed = parse_call_filter(with_readings(parse_filter(json.dumps(written)), readings))
+        meant = borrowing(written, numbers, dict.fromkeys(zoned, "+01:00"))
+        sample, sieve = dice.sample(documents, 12), Sieve(parsed)
+        sieved = finished(sieve.candidates(sample))
+        for position, value in enumerate(sample):
+            results.append(expected := outcome(meant, value))
+            try:
+                assert parsed.matches(value) is expected, (meant, value)
+            except OffsetNeeded:
+                assert expected is None, (meant, value)
+            assert parsed.test_at_once(value)[1] in (None, expected), (meant, value)
+            assert {None: False, True: True, False: expected}[sieved.get(position)] is expected, (meant, value)
+    assert min(map(results.count, (True, False, None))) > len(results) / 25

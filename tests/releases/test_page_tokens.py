@@ -6,8 +6,8 @@ from itertools import cycle
 
 import grpc
 import pytest
-from support.nodes import node_processes, running_nodes
-from support.releases import ROLLING_RELEASES
+from support.nodes import node_processes, running_nodes, wait_until
+from support.releases import RELEASE_0_12, ROLLING_RELEASES
 
 from ringhold import Client, RaiseFeatureLevel, Set
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
@@ -118,3 +118,35 @@ def test_tokens_pass_between_the_releases(release, tmp_path):
         with client.watch(prefix="watch", token=watch_token) as watch:
             missed = next(iter(watch))
         assert (missed.kind.name, missed.key) == ("DELETE", b"watched")
+
+
+COLLECTION_OF_0_12 = """
+import datetime, sys, pydantic, ringhold
+
+class Sale(pydantic.BaseModel):
+    at: datetime.datetime
+
+with ringhold.Client(sys.argv[1], timeout=60) as client:
+    sales = client.collection(Sale, prefix="a/")
+    print(sales.query({"at": {"$ne": datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)}}, allow_scan=True).count())
+"""
+
+
+def test_a_filter_borrows_from_indexes_only_once_no_gateway_is_of_0_12(tmp_path):
+    """A query that has begun keeps its reading, and a collection of 0.12.0 still gets the times without an offset."""
+    old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
+    old.environment = new.environment = LIMITS
+    old.release = RELEASE_0_12
+    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
+        client.create_index("by_n", fields=["n:number"])
+        values = [json.dumps({"n": str(n) if n % 2 else n, "at": "2026-01-01T00:00:00"}) for n in range(RECORDS)]
+        client.batch([Set(f"a/{n}", value) for n, value in enumerate(values)])
+        query = queries_pb2.QueryRequest(criteria=CRITERIA)
+        assert [len(result(each, query)[0]) for each in ([old, new], [new, old])] == [RECORDS // 2] * 2
+        begun = send(old, query)
+        upgrade(old)
+        client.admin.change(RaiseFeatureLevel())
+        wait_until(lambda: all(len(result([node], query)[0]) == RECORDS for node in nodes), "both gateways borrow")
+        assert [len(result(nodes, query, first)[0]) for first in (begun, None)] == [RECORDS // 2, RECORDS]
+        done = RELEASE_0_12.python("-c", COLLECTION_OF_0_12, new.grpc)
+        assert (done.stderr, done.stdout) == ("", f"{RECORDS}\n")

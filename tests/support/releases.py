@@ -77,7 +77,8 @@ RELEASE_0_8 = Release("03f8cd77")
 RELEASE_0_9 = Release("e35b0e5e")
 RELEASE_0_10 = Release("6099e3da")
 RELEASE_0_11 = Release("08d75e8d")
-"""The previous release. It has the same storage format and feature level as 0.9.0 and 0.10.0."""
+"""It has the same storage format and feature level as 0.9.0 and 0.10.0."""
+RELEASE_0_12 = Release("482028e9")
 
 ROLLING_RELEASES = {"0.9.0": RELEASE_0_9, "0.10.0": RELEASE_0_10, "0.11.0": RELEASE_0_11}
 """The releases whose nodes and clients work beside this one, by version. Of the others, only the data opens."""

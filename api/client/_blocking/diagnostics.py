@@ -15,6 +15,7 @@ from ringhold.core.language.indexes.index_definitions import SIGNED_RULES
 from ringhold.core.language.indexes.sort_orders import ABSENT_SORT_FIELD, notation_advice
 from ringhold.core.language.values.paths import Path, names_of, path_text
 from ringhold.core.text.wording import worded
+from ringhold.ring.feature_levels import BORROWED_READINGS_LEVEL
 
 from ...errors import InvalidRequest, Reason, RingholdWarning
 from .._core import call_rules
@@ -115,7 +116,21 @@ class Diagnostics:
         if absent and any(sample.field_mistakes(fields, named)):
             sample.documents += (sampler.records(self.scope, {"$or": absent})).documents
         mistakes = list(sample.field_mistakes(fields, named))
+        if mistakes and any(sample.numeric_strings(path_text(each.path)) for each in fields):
+            numbers = self._number_paths(sampler)
+            fields = [each.as_number() if each.path in numbers else each for each in fields]
+            mistakes = list(sample.field_mistakes(fields, named))
         return mistakes if mistakes or not absent else None
+
+    def _number_paths(self, sampler: Sampler) -> set[Path]:
+        """The paths for which the call's filter borrows `:number` from the indexes."""
+        from .._core.sample_rules import number_paths
+
+        indexes, prefix = sampler.indexes() or {}, to_bytes("prefix", self.scope.prefix or b"")
+        if (name := self.scope.index_name) is not None:
+            prefix = indexes[name].prefix if name in indexes else b""
+        is_enabled = self.sender.core.routing.feature_level >= BORROWED_READINGS_LEVEL
+        return number_paths(indexes.values(), prefix) if is_enabled else set()
 
     def _check_fields(self, fields: "Iterable[FieldUse]") -> None:
         if new := [each for each in fields if self._is_new("field", each.shape)]:

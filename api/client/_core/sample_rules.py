@@ -8,7 +8,7 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from itertools import combinations
 from typing import TYPE_CHECKING, Any
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from ringhold.core.language.arguments import NoDefault
 from ringhold.core.language.filters.conditions import And, Compare, Condition, Exists, Not, OneOf, Or
 from ringhold.core.language.filters.parsing import filter_text, parse_filter
+from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.values.comparisons import Operand
 from ringhold.core.language.values.paths import NoValue, Path, names_of, path_text, values_at
 from ringhold.core.text.wording import worded
@@ -24,7 +25,7 @@ from ...errors import InvalidRequest
 from ..operations import Filter
 from ..results import Match
 from .call_rules import is_number, sort_field, values_in
-from .declared_indexes import DeclaredIndex, DeclaredIndexState
+from .declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of, is_understood
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import NamedAggregation
@@ -60,6 +61,11 @@ class FieldUse:
     def selects_others_than(self, written: object) -> bool:
         """Whether it is compared with the value that a patch writes, so that no other type is meant to stay."""
         return written is not None and [each and each.value for each in self.operands] == [written]
+
+    def as_number(self) -> "FieldUse":
+        """The use of a field whose numeric strings count as numbers."""
+        operands = [Operand(it.value, Conversion.NUMBER) if it and is_number(it.value) else it for it in self.operands]
+        return replace(self, operands=operands)
 
     @property
     def shape(self) -> tuple[object, ...]:
@@ -236,6 +242,14 @@ def has_all_records(index: DeclaredIndex, prefix: bytes) -> bool:
     """Whether the index covers every record under `prefix`, or will once it is built."""
     is_abandoned = index.state in (DeclaredIndexState.FAILED, DeclaredIndexState.DROPPING)
     return prefix.startswith(index.prefix) and index.filter is None and not is_abandoned
+
+
+def number_paths(indexes: Iterable[DeclaredIndex], prefix: bytes) -> set[Path]:
+    """The paths that all ready indexes of the records under `prefix` read as numbers."""
+    ready = [each for each in indexes if has_all_records(each, prefix) and each.state is DeclaredIndexState.READY]
+    fields = [field for each in ready if is_understood(each) for field in definition_of(each).fields]
+    others = {each.path for each in fields if each.conversion is not Conversion.NUMBER}
+    return {names_of(each.path) for each in fields if each.path not in others}
 
 
 def suggested_fields(error: InvalidRequest) -> dict[str, str]:

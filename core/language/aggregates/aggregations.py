@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.proto.ringhold.v1 import aggregates_pb2
 
-from ..filters.parsing import Filter, parse_filter
+from ..filters.parsing import Filter, parse_call_filter
 from ..indexes.conversions import Conversion
 from ..indexes.index_fields import RESOLVED_FIELD_BYTES_MAX, IndexField
 from ..indexes.time_zones import abbreviated
@@ -133,7 +133,7 @@ def decode_aggregation(encoded: bytes) -> Aggregation:
     if any(int(each.function) not in list(map(int, Function)) for each in message.measures):
         raise invalid_aggregate("a measure has no function, or one that this node does not know")
     measures = [Measure(Function(each.function), Field.parse(each.field)) for each in message.measures]
-    refuse_if = parse_filter(message.refuse_if) if message.refuse_if else None
+    refuse_if = parse_call_filter(message.refuse_if) if message.refuse_if else None
     return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid, refuse_if)
 
 

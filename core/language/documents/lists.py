@@ -17,6 +17,7 @@ from ringhold.api.limits import KIB
 
 from ..filters.documents import decoded
 from ..filters.evaluation import CONVERSION_WORK
+from ..filters.missing_offsets import OFFSET_REMEDY, OffsetNeeded
 from ..filters.parsing import CONVERSIONS, ConditionParser, Filter, parse_json
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import Conversion
@@ -77,8 +78,11 @@ class Lists:
                 document = self._unmasked(element)
                 self._patcher.spend(FILTER_WORK_BYTES)
                 test = condition.matches_sliced(b'{"element":%b}' % document if is_of_element else document)
-                if (yield from self._patcher.charged(test)):
-                    continue
+                try:
+                    if (yield from self._patcher.charged(test)):
+                        continue
+                except OffsetNeeded:
+                    raise NotPatchable(f"an element has a time without an offset: {OFFSET_REMEDY}") from None
             kept.append(element)
         return joined(kept)
 

@@ -3,6 +3,7 @@
 Conditions are equal only if they mean the same, so a planner can look for those of a partial index among a query's.
 """
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, TypeAlias
@@ -108,6 +109,34 @@ def paths_of(condition: Condition) -> set[Path]:
     if isinstance(condition, And | Or):
         return {path for part in condition.parts for path in paths_of(part)}
     return paths_of(condition.part) if isinstance(condition, Not) else {condition.path}
+
+
+def operands_in(condition: Condition, base: Path = ()) -> Iterator[tuple[Path, Operand]]:
+    """Each operand that is neither an array nor an object, with the whole path of the values that it meets."""
+    match condition:
+        case Compare(path, _, operand):
+            yield from _scalars_in(operand, base + path)
+        case OneOf(path, operands):
+            for operand in operands:
+                yield from _scalars_in(operand, base + path)
+        case And(parts) | Or(parts):
+            for part in parts:
+                yield from operands_in(part, base)
+        case Not(part):
+            yield from operands_in(part, base)
+        case ElementMatch(path, inner):
+            yield from operands_in(inner, base + path)
+
+
+def _scalars_in(operand: Operand, path: Path) -> Iterator[tuple[Path, Operand]]:
+    if isinstance(operand.value, tuple):
+        for element in operand.value:
+            yield from _scalars_in(element, path)
+    elif isinstance(operand.value, frozenset):
+        for name, member in sorted(operand.value, key=lambda each: each[0]):
+            yield from _scalars_in(member, (*path, name))
+    else:
+        yield path, operand
 
 
 # The types of `$type`. A JSON value has the type with which a driver would store it in MongoDB.

@@ -23,6 +23,7 @@ from ..values.comparisons import (
     direct_test,
     equality_test,
     kind_of,
+    lacks_offset,
     order_test,
     prefix_test,
     reading_of,
@@ -156,6 +157,8 @@ def _equals(operand: Operand, value: Any) -> Sliced[bool]:
     """Tests equality with a step for each member. Nothing is compiled ahead, because parsing can't pause."""
     yield _IDLE_WORK
     if not operand.is_composite:
+        if operand.accepts_no_offset and lacks_offset(value):
+            return True
         return bool(value is None if operand.value is None else reading_of(operand)(value) == operand.value)
     is_array = isinstance(operand.value, tuple)
     if type(value) is not (list if is_array else dict) or len(value) != len(operand.value):

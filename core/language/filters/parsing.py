@@ -5,7 +5,7 @@ A *small* filter, of up to 1 KiB, has faster paths.
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from difflib import get_close_matches
@@ -25,7 +25,7 @@ from ..indexes.conversions import CASELESS_CHARACTERS_MAX, OPERAND_ZONE_REMEDY, 
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import Sliced, finished
-from ..values.comparisons import Operand, Operator
+from ..values.comparisons import Operand, Operator, UntestableRecord
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
 from .conditions import (
     TYPES_BY_NAME,
@@ -41,13 +41,15 @@ from .conditions import (
     Regex,
     Size,
     all_of,
+    operands_in,
     paths_of,
 )
 from .documents import Document, FieldReader
 from .equalities import Equality, equality_in
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
+from .missing_offsets import cautious, refusing
 from .pattern_syntax import BadPattern
-from .patterns import Pattern, PatternTooCostly, parse_pattern, too_costly, within_work_limit
+from .patterns import Pattern, parse_pattern, within_work_limit
 from .python_patterns import is_compiled, pattern_with_dialect, without_dialects
 
 FILTER_BYTES_MAX = 128 * KIB
@@ -76,12 +78,14 @@ FIELD_OPERATORS = (
 )
 """The operators that follow a field."""
 
-_LOGICAL = ("$and", "$or", "$nor")
+LOGICAL = ("$and", "$or", "$nor")
 _OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 _CONVERSIONS_BY_TYPE: dict[type, Conversion] = {Decimal: Conversion.NUMBER, UUID: Conversion.UUID}
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
 _LATEST = datetime.max.replace(tzinfo=UTC)
-_encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
+_LOWEST_USUAL = (datetime(1, 1, 3, tzinfo=UTC), Decimal("-1e400"))
+"""The bounds by which collections, also those of 0.12.0, tell usual stored times and numbers from all other values."""
+encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
 @dataclass(frozen=True)
@@ -95,18 +99,43 @@ class Filter:
     """How much of `text` is the transitions of zones with a name."""
     has_pattern: bool = field(default=False, compare=False, repr=False)
     equality: Equality | None = field(default=None, compare=False, repr=False)
+    names_needing_offset: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
+    """The top-level fields in which a time without an offset may be an error. Only `parse_call_filter` sets them."""
 
     @cached_property
     def test(self) -> Test:
         """The test of a record that is already decoded, with all fields that `paths_of(root)` names."""
         # Compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
-        test = compiled(self.root)
+        test = refusing(self.root) if self.names_needing_offset else compiled(self.root)
         return partial(within_work_limit, test) if self.has_pattern else test
 
     @cached_property
     def test_flat(self) -> FlatTest:
         """The fast test without pauses. Compiling can't pause either, so it decides only for a small filter."""
-        return compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
+        test = compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
+        return cautious(test, self.names_needing_offset) if self.names_needing_offset else test
+
+    @cached_property
+    def asks_for_stored_forms(self) -> bool:
+        """Whether a collection looks for values that its model would not write. Such a filter means what it says."""
+        return any(each.value in _LOWEST_USUAL for _, each in operands_in(self.root))
+
+    @cached_property
+    def open_paths(self) -> Mapping[Path, set[Conversion]]:
+        """The paths that are compared with a plain number (NUMBER), or with a time without a zone (DATETIME)."""
+        if (equality := self.equality) is not None:  # as below, for the many lookups
+            return {(equality.field,): {Conversion.NUMBER}} if type(equality.value) is int else {}
+        found: dict[Path, set[Conversion]] = {}
+        for path, each in () if self.asks_for_stored_forms else operands_in(self.root):
+            if each.is_time_without_zone or (each.conversion is None and type(each.value) in (int, Decimal)):
+                found.setdefault(path, set()).add(each.conversion or Conversion.NUMBER)
+        return found
+
+    @cached_property
+    def of_call(self) -> "Filter":
+        """The filter that raises OffsetNeeded where this one would take a time without an offset for a miss."""
+        names = frozenset([path[0] for path, each in self.open_paths.items() if Conversion.DATETIME in each])
+        return replace(self, names_needing_offset=names)
 
     @property
     def identity(self) -> str:
@@ -119,7 +148,7 @@ class Filter:
         return self.text == "{}"
 
     def matches(self, value: bytes) -> bool:
-        """Whether the value of a record matches. Raises PatternTooCostly if the filter `has_pattern`.
+        """Whether the value of a record matches. Raises UntestableRecord.
 
         >>> parse_filter('{"total": {"$gt": {"$numberDecimal": "9.5"}}}').matches(b'{"total": "10.00"}')
         True
@@ -133,14 +162,14 @@ class Filter:
         return document, is_match, work
 
     def matches_sliced(self, value: bytes, key: bytes | None = None) -> Sliced[bool]:
-        """`matches` with pauses. PatternTooCostly names the `key`, so pass it only if the user may read the record."""
+        """`matches` with pauses. UntestableRecord names the `key`, so pass it only if the user may read the record."""
         if self.is_empty:
             return True
         document = yield from self.reader.read(value)
         try:
             return document is not None and (yield from self.test(document))
-        except PatternTooCostly:
-            raise too_costly(key) from None
+        except UntestableRecord as error:
+            raise error if key is None else error.naming(key) from None
 
 
 def filter_text(given: Mapping[str, Any] | str) -> str:
@@ -184,11 +213,17 @@ def parse_filter(text: str) -> Filter:
     return _parse_small(text) if len(text) <= KIB else _parse_large(text)
 
 
+def parse_call_filter(text: str) -> Filter:
+    """Parses the filter of a call, as opposed to that of an index, for a node that tests records with it."""
+    parsed = parse_filter(text)
+    return parsed.of_call if '"$date"' in parsed.text else parsed
+
+
 def _parse(text: str) -> Filter:
     written = parse_json(text)
     parser = ConditionParser()
     root = parser.of_filter(written)
-    canonical = _encode_canonical(written)
+    canonical = encode_canonical(written)
     if len(canonical) > FILTER_BYTES_MAX:  # it is what other nodes get
         raise _too_large()
     first_names = frozenset([path[:1] for path in paths_of(root)])
@@ -231,7 +266,7 @@ def parse_json(text: str) -> Any:
         raise invalid_filter(f"the filter is nested more than {DEPTH_MAX} levels deep")
     try:
         written = _decode(text)
-        _encode_canonical(written)  # raises for a lone surrogate
+        encode_canonical(written)  # raises for a lone surrogate
     except json.JSONDecodeError as error:
         example = '{"city": "Paris", "age": {"$gte": 18}}'
         raise invalid_filter(f"a filter is JSON such as {example}; this one is not: {error}") from None
@@ -289,14 +324,14 @@ class ConditionParser:
             raise invalid_filter('a filter is an object, such as {"city": "Paris"}')
         parts = []
         for name, value in written.items():
-            if name in _LOGICAL:
+            if name in LOGICAL:
                 parts.append(self._of_logical(name, value))
             elif name == "$not":
                 raise invalid_filter('$not stands after a field, as in {"age": {"$not": {"$gt": 5}}}; else use $nor')
             elif name in FIELD_OPERATORS:
                 raise invalid_filter(f'{name} stands after a field, as in {{"age": {{"{name}": ...}}}}')
             elif name.startswith("$"):
-                raise _unknown(name, _LOGICAL)
+                raise _unknown(name, LOGICAL)
             else:
                 parts.append(self.of_field(parse_field_path(name), value))
         return all_of(parts)
@@ -312,7 +347,7 @@ class ConditionParser:
         return any_part if name == "$or" else Not(any_part)
 
     def of_field(self, path: Path, written: Any) -> Condition:
-        if not _has_operators(written):
+        if not has_operators(written):
             return self._of_operator(path, Operator.EQUAL, written)
         if "$regex" in written or "$options" in written:
             written = _with_joined_pattern(written)
@@ -378,7 +413,7 @@ class ConditionParser:
     def of_elements(self, path: Path, written: Any) -> ElementMatch:
         if not isinstance(written, dict):
             raise invalid_filter('$elemMatch takes a filter, as in {"size": 5}, or operators, as in {"$gt": 5}')
-        if any(name.startswith("$") and name not in _LOGICAL for name in written):
+        if any(name.startswith("$") and name not in LOGICAL for name in written):
             return ElementMatch(path, self.of_field((), written), of_objects=False)
         return ElementMatch(path, self.of_filter(written))
 
@@ -398,7 +433,7 @@ class ConditionParser:
             return operand
         if _is_pattern(written):
             raise invalid_filter("a pattern stands for a whole condition, or in $regex, $not, $in, $nin or $all")
-        if _has_operators(written):
+        if has_operators(written):
             name = next(name for name in written if name.startswith("$"))
             hint = 'for a field within an object, write a path, as in {"address.zip": {"$gt": 5}}'
             raise invalid_filter(f"{_shown(name)} can't stand within a value; {hint}")
@@ -496,7 +531,7 @@ def _types_in(written: Any) -> frozenset[str]:
     return frozenset().union(*(TYPES_BY_NAME[each] for each in listed))
 
 
-def _has_operators(written: Any) -> bool:
+def has_operators(written: Any) -> bool:
     if not isinstance(written, dict) or not written.keys().isdisjoint(CONVERSIONS):
         return False
     return any(name.startswith("$") for name in written)
@@ -511,7 +546,7 @@ def _check_argument(name: str, value: Any) -> None:
         raise invalid_filter("$in, $nin and $all take a list")
     if name == "$exists" and value not in (True, False):
         raise invalid_filter("$exists takes true or false")
-    if name == "$not" and not _has_operators(value):
+    if name == "$not" and not has_operators(value):
         raise invalid_filter('$not takes operators, as in {"$not": {"$gt": 5}}; for a value, use $ne')
 
 

@@ -9,10 +9,11 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any
 
-from ringhold.api.errors import InvalidRequest, Reason
+from ringhold.api.errors import Reason
 from ringhold.api.limits import MIB
 
 from ..slicing import WORK_PER_STEP, Sliced, Surcharge
+from ..values.comparisons import UntestableRecord
 from .pattern_automaton import SCANNED_PER_WORK, Automaton, LimitedWork, SharedWork, build_automaton
 from .pattern_characters import VARIANTS_OF_ASCII
 from .pattern_syntax import BadPattern, check_size, parse_program
@@ -39,14 +40,12 @@ _ADVICE = (
 )
 
 
-class PatternTooCostly(InvalidRequest):
-    """Testing a record has failed, so a filter has no result for it."""
+class PatternTooCostly(UntestableRecord):
+    """A pattern needs too much work for a record."""
 
 
-def too_costly(key: bytes | None = None) -> PatternTooCostly:
-    """The error for a record that needs too much work. Pass the key only if the user may read it."""
-    record = "a record" if key is None else f"the record {key.decode(errors='backslashreplace')[:200]!r}"
-    return PatternTooCostly(Reason.FILTER_INVALID, f"$regex needs too much work for {record}: {_ADVICE}")
+def too_costly() -> PatternTooCostly:
+    return PatternTooCostly(Reason.FILTER_INVALID, f"$regex needs too much work for a record: {_ADVICE}")
 
 
 @dataclass(frozen=True, slots=True)

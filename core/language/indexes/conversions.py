@@ -62,7 +62,7 @@ ZONE_REMEDY = "add an offset, or declare a zone for the field, as in created:dat
 
 OPERAND_ZONE_REMEDY = (
     'name a zone, as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}, which also applies to stored times without an '
-    "offset. A time with an offset instead matches only stored times that have one too"
+    "offset"
 )
 """What takes its place for the operand of a filter or an edit, which has no field definition. Only a leader or a
 gateway reads an operand, so these words may differ between releases."""

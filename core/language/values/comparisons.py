@@ -1,6 +1,7 @@
 """Compares one decoded value with operands. A value of another type than the operand's is neither equal nor ordered."""
 
 import operator
+import re
 from bisect import bisect_left
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
@@ -8,7 +9,7 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import StrEnum
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any, Self, TypeAlias
 from uuid import UUID
 
 from ringhold.api.errors import InvalidRequest
@@ -21,6 +22,15 @@ from .paths import MISSING
 ValueTest: TypeAlias = Callable[[Any], bool]
 Reading: TypeAlias = Callable[[Any], Any]
 """Converts a stored value to the type of an operand, or returns None if it has no such form."""
+
+
+class UntestableRecord(InvalidRequest):
+    """A filter has no result for a record. The message speaks of "a record"."""
+
+    def naming(self, key: bytes) -> Self:
+        """The error with the record's key. Use it only if the user may read that."""
+        record = f"the record {key.decode(errors='backslashreplace')[:200]!r}"
+        return type(self)(self.reason, self.message.replace("a record", record, 1))
 
 
 class Operator(StrEnum):
@@ -45,6 +55,8 @@ class Operand:
     value: Any
     conversion: Conversion | None = None
     zone: TimeZone | None = None
+    accepts_no_offset: bool = field(default=False, repr=False)
+    """Whether every stored time without an offset passes the comparison (filters/missing_offsets.py)."""
     is_bool: bool = field(init=False, repr=False)
     """Keeps true apart from 1, which Python takes for equal."""
 
@@ -54,6 +66,10 @@ class Operand:
     @property
     def is_composite(self) -> bool:
         return isinstance(self.value, tuple | frozenset)
+
+    @property
+    def is_time_without_zone(self) -> bool:
+        return self.conversion is Conversion.DATETIME and self.zone is None
 
     @property
     def has_order(self) -> bool:
@@ -75,6 +91,7 @@ _OPERAND_FIRST: dict[Operator, Callable[[Any, Any], bool]] = {
 }
 _DAY_CHARACTERS = len("2026-01-31")
 _UTC = TimeZone("UTC")
+_ends_without_offset = re.compile(r".{11}[0-9:.]{5,18}").fullmatch
 _COLLISIONS_MAX = 8
 """A user can choose numbers and UUIDs that all have one hash. A set would compare a value with each of them."""
 
@@ -84,6 +101,8 @@ def order_test(relation: Operator, operand: Operand) -> ValueTest:
     read = reading_of(operand)
     holds = _ORDERS[relation]
     bound = operand.value
+    if operand.accepts_no_offset:
+        return lambda value: lacks_offset(value) if (found := read(value)) is None else holds(found, bound)
     return lambda value: (found := read(value)) is not None and holds(found, bound)
 
 
@@ -133,6 +152,8 @@ def _membership_test(operands: list[Operand]) -> ValueTest:
     if may_collide and len(values) - len(set(map(hash, values))) > _COLLISIONS_MAX:
         return partial(_is_among, sorted(values), read)
     wanted = frozenset(values)
+    if operands[0].accepts_no_offset:
+        return lambda value: read(value) in wanted or lacks_offset(value)
     return lambda value: read(value) in wanted
 
 
@@ -213,6 +234,16 @@ def converted(conversion: Conversion, zone: TimeZone | None, value: Any) -> Any:
         return convert_text(value, conversion, zone)
     except InvalidRequest:
         return None
+
+
+def lacks_offset(value: Any) -> bool:
+    """Whether a stored value is a time that needs a zone.
+
+    >>> [lacks_offset(each) for each in ("2026-01-31 12:00", "2026-01-31T12:00Z", "2026-01-31", "2026-02-31T12:00")]
+    [True, False, False, False]
+    """
+    is_likely = type(value) is str and _ends_without_offset(value) is not None
+    return is_likely and converted(Conversion.DATETIME, _UTC, value) is not None
 
 
 def _as_bool(value: Any) -> bool | None:

@@ -17,8 +17,9 @@ Invalid input is rejected before anything else happens (P9). Errors are those of
 """
 
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 
 import msgspec
@@ -28,7 +29,7 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.wire.commands import NO_ANCHOR, PROVISIONAL_ANCHORS, REQUEST_ID_BYTES
 from ringhold.core.wire.proximity import Proximity
-from ringhold.core.wire.read_tokens import reads_in, spans_shards
+from ringhold.core.wire.read_tokens import key_of_query, reads_in, spans_shards
 from ringhold.core.wire.status import to_operation_error
 from ringhold.core.wire.transactions import SMALL_TRANSACTION_OPERATIONS_MAX, keys_of_transaction
 from ringhold.ring.access import Permissions, owner_of
@@ -48,6 +49,7 @@ from ...state.statemachine.levels import check_enabled
 from ...state.statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ...state.storage.engine import Engine
 from ..leader_service import LeaderSide
+from ..query.borrowed_readings import Lenders
 from ..query.execution.aggregates import Aggregates
 from ..query.execution.coalesced_lookups import LookupCoalescer
 from ..query.execution.guarded_queries import GuardedQueries
@@ -403,7 +405,13 @@ class Gateway:
 
         `IndexPages.page` does the work. The coalescer calls it, perhaps once for several concurrent lookups.
         """
-        return await self.coalescer.page(self._index_pages.page, request, deadline, user, self._weight_for(large_lane))
+        page = self._filtered_index_page if request.filter else self._index_pages.page
+        return await self.coalescer.page(page, request, deadline, user, self._weight_for(large_lane))
+
+    def _filtered_index_page(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
+    ) -> Awaitable[kv_pb2.GetByIndexResponse]:
+        return self._lenders.run(request, lambda it: self._index_pages.page(it, deadline, user, weight), deadline)
 
     async def query(
         self,
@@ -414,15 +422,15 @@ class Gateway:
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
         if request.with_read_token or request.own_writes:
-            return await self._guarded_queries.answer(request, self._topology(), deadline, user)
+            answer = partial(self._guarded_queries.answer, turn_key=key_of_query(request.criteria))
+            return await self._borrowing(answer, request, deadline, user)
         return await self.coalescer.page(self._query_page, request, deadline, user, self._weight_for(large_lane))
 
     async def _query_page(
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None, weight: QueryWeight | None
     ) -> queries_pb2.QueryResponse:
-        topology = self._topology()
         is_offered = offers_partial_results(request, user)
-        response = await self._query_pages.page(request, topology, deadline, user, weight)
+        response = await self._borrowing(self._query_pages.page, request, deadline, user, weight)
         response.offers_shares = is_offered
         if request.consistency == kv_pb2.CONSISTENCY_STALE:
             mark_as_stale(response)
@@ -436,7 +444,7 @@ class Gateway:
         large_lane: LargeLaneEntry | None = None,
     ) -> queries_pb2.AggregateResponse:
         """Add up the next records that match a filter. Raises RECORD_NOT_AGGREGATABLE, and as `query`."""
-        return await self._aggregates.page(request, self._topology(), deadline, user, self._weight_for(large_lane))
+        return await self._borrowing(self._aggregates.page, request, deadline, user, self._weight_for(large_lane))
 
     async def scan(
         self,
@@ -446,15 +454,21 @@ class Gateway:
         large_lane: LargeLaneEntry | None = None,
     ) -> kv_pb2.ScanResponse:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
-        topology = self._topology()
         is_offered = offers_partial_results(request, user)
-        response = await scan_page(self._pipeline, request, topology, deadline, self._weight_for(large_lane))
+        page = partial(scan_page, self._pipeline)
+        response = await self._borrowing(page, request, deadline, self._weight_for(large_lane))
         response.offers_shares = is_offered
         return response
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
         return await index_sizes(self._scatter_gather, request, self._topology(), deadline)
+
+    def _borrowing[Response](
+        self, answer: Callable[..., Awaitable[Response]], request: object, deadline: float, *more: object
+    ) -> Awaitable[Response]:
+        """Call `answer(request, topology, deadline, *more)` with the readings that the request borrows from indexes."""
+        return self._lenders.run(request, lambda it: answer(it, self._topology(), deadline, *more), deadline)
 
     def _weight_for(self, large_lane: LargeLaneEntry | None) -> QueryWeight | None:
         if large_lane is None:
@@ -473,34 +487,32 @@ class Gateway:
             count.page_token = request.page_token
             page = await self.scan(count, deadline)
             return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
-        topology = self._topology()
-        if (wanted := filter_of(request)) is not None:
-            return await self._filtered_deletes.delete_page(request, wanted, topology, deadline, user)
-        return await self._range_deletes.delete_page(request, topology, deadline, user)
+        deletes = self._range_deletes if filter_of(request) is None else self._filtered_deletes
+        return await self._borrowing(deletes.delete_page, request, deadline, user)
 
     async def delete_matches(
         self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.DeleteMatchesResponse:
         """Delete one page of the records that a query finds, or count it. Raises as `get_by_index`."""
-        return await self._match_deletes.delete_page(request, self._topology(), deadline, user)
+        return await self._borrowing(self._match_deletes.delete_page, request, deadline, user)
 
     async def delete_by_criteria(
         self, request: queries_pb2.DeleteByCriteriaRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.DeleteByCriteriaResponse:
         """Delete one page of the records that match a filter. Raises as `query`."""
-        return await self._filtered_deletes.by_criteria(request, self._topology(), deadline, user)
+        return await self._borrowing(self._filtered_deletes.by_criteria, request, deadline, user)
 
     async def patch_matches(
         self, request: queries_pb2.PatchMatchesRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.PatchMatchesResponse:
         """Patch one page of the records that match a filter, or count it. Raises as `query`."""
-        return await self._match_patches.patch_page(request, self._topology(), deadline, user)
+        return await self._borrowing(self._match_patches.patch_page, request, deadline, user)
 
     async def patch_first(
         self, request: queries_pb2.PatchFirstRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.PatchFirstResponse:
         """Patch the first record that matches a filter. Raises as `query` and as `mutate`."""
-        return await self._first_patches.patch(request, self._topology(), deadline, user)
+        return await self._borrowing(self._first_patches.patch, request, deadline, user)
 
     async def batch(
         self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None = None
@@ -563,6 +575,7 @@ class Gateway:
         router, local_queries, limits = self.router, host.leader_side.queries, host.limits
         self._scatter_gather = ScatterGather(router=router, local_queries=local_queries, limits=limits)
         self._planner = Planner(self._scatter_gather)
+        self._lenders = Lenders(scatter_gather=self._scatter_gather, planner=self._planner, topology=host.topology)
         self._known_large_queries: set[int] = set()
         self.local_claims = LocalClaims(
             router=router,

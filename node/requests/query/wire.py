@@ -13,7 +13,7 @@ from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.internal.v1 import peer_pb2
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryReply, QueryRequest, SortQuery
 from ringhold.core.language.aggregates.aggregations import decode_aggregation
-from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.filters.parsing import parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, FIELDS_MAX
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.values.paths import PATH_BYTES_MAX
@@ -139,7 +139,7 @@ def decode_query(request: QueryRequest) -> QuerySpec:
             once_last=request.once_last,
             is_covered=request.is_covered,
             needs_gapless_index=request.needs_gapless_index,
-            filter=parse_filter(request.filter) if request.filter else None,
+            filter=parse_call_filter(request.filter) if request.filter else None,
             key_prefixes=tuple(request.key_prefixes),
             rivals=_decode_rivals(request) if request.HasField("rivals") else None,
         ),

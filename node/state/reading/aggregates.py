@@ -13,9 +13,9 @@ from typing import NamedTuple
 from ringhold.api.errors import Reason, error_for, format_key
 from ringhold.api.limits import KIB, MIB
 from ringhold.core.language.aggregates.accumulation import Accumulation
-from ringhold.core.language.filters.patterns import PatternTooCostly, too_costly
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, per_slice
+from ringhold.core.language.values.comparisons import UntestableRecord
 from ringhold.ring.hashing import hashed_part
 
 from ..statemachine.cost import Cost
@@ -295,9 +295,9 @@ def _matching(sieve: Sieve, rows: Sequence[Row], values: Sequence[bytes]) -> Sli
                 yield len(value) + work
                 if is_match is None:
                     is_match = yield from wanted.test(document)
-        except PatternTooCostly:
+        except UntestableRecord as error:
             stored_key, _ = rows[position]
-            raise too_costly(stored_key[PREFIX_BYTES:]) from None
+            raise error.naming(stored_key[PREFIX_BYTES:]) from None
         if is_match:
             matching.append(position)
     return matching

@@ -11,8 +11,8 @@ from functools import partial
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
-from ringhold.core.language.filters.patterns import PatternTooCostly, too_costly
 from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, per_slice
+from ringhold.core.language.values.comparisons import UntestableRecord
 from ringhold.core.wire.hash_tags import has_hash_tag
 from ringhold.core.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 
@@ -156,8 +156,8 @@ class RecordTester:
                                 yield self._take_work(work) if step else step
                     except StopIteration as end:
                         is_match = end.value
-                    except PatternTooCostly:  # the keys that the user may not read were skipped before
-                        raise too_costly(pair.partition(END)[2] if spec.source.index else pair) from None
+                    except UntestableRecord as error:  # the keys that the user may not read were skipped before
+                        raise error.naming(pair.partition(END)[2] if spec.source.index else pair) from None
                 # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
                 if is_match and (not tests_entries or self._has_entries(pair, group, row)):
                     matches.append((pair, row if spec.result.with_records else b""))

@@ -13,6 +13,7 @@ from ringhold.core.language.filters.conditions import And, Condition, paths_of
 from ringhold.core.language.filters.evaluation import LONG_INTEGER_BITS, ScalarTest, compiled_for_type
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.slicing import Sliced, per_slice
+from ringhold.core.language.values.comparisons import lacks_offset
 from ringhold.core.language.values.paths import MISSING
 
 FILTER_BYTES_MAX = KIB
@@ -98,7 +99,9 @@ class Sieve:
         undecided: set[int] = set()
         for condition in self._conditions[:]:
             name = condition.name
-            results = yield from condition.results([documents[at].get(name, MISSING) for at in left])
+            results = yield from condition.results(column := [documents[at].get(name, MISSING) for at in left])
+            if name in self.filter.names_needing_offset:
+                results = [None if lacks_offset(value) else each for value, each in zip(column, results, strict=True)]
             if None in results:
                 undecided.update([at for at, result in zip(left, results, strict=True) if result is None])
                 results = [result is not False for result in results]

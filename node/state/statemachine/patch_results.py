@@ -10,7 +10,8 @@ from ringhold.api.limits import MIB
 from ringhold.core.language.documents.edits import work_to_check
 from ringhold.core.language.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ringhold.core.language.documents.relations import field_relates
-from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.filters.missing_offsets import OffsetNeeded
+from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.filters.patterns import RECORD_WORK_MAX, PatternBudget, PatternTooCostly
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
@@ -127,7 +128,7 @@ class PatchEvaluator:
         except InvalidRequest as error:  # only a faulty node sends that (P11)
             raise NotPatchable(error.message) from error
         yield len(requested) + work_to_check(edited.edits)
-        if edited.filter and not (yield from self._matches(parse_filter(edited.filter), value)):
+        if edited.filter and not (yield from self._matches(parse_call_filter(edited.filter), value)):
             raise NoMatch
         return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
 
@@ -154,6 +155,8 @@ class PatchEvaluator:
             return (yield from self._filter_cost.counting(steps))
         except PatternTooCostly as error:
             raise TooMuchWork from error
+        except OffsetNeeded:  # the record has changed since the gateway found it, and is no longer a certain match
+            return False
 
     def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
         """The result, or a refusal in its place if a quota is full. The refusal has a guard, like any result."""

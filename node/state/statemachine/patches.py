@@ -37,7 +37,7 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.core.language.documents.edits import EDITS_MAX, Edit, check_edits
 from ringhold.core.language.documents.merge_patch import check_patch
 from ringhold.core.language.documents.relations import check_relation
-from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_call_filter
 
 from ..storage.checksums import Damaged
 from .encoding import (
@@ -140,7 +140,7 @@ def check_edited(merge: bytes, edited: Edited) -> None:
         check_patch(merge, {})
     check_edits(edited.edits)
     if edited.filter:
-        parse_filter(edited.filter)
+        parse_call_filter(edited.filter)
 
 
 def encode_relation(path: str, operator: int, operand: bytes) -> bytes:
@@ -168,7 +168,7 @@ def decode_filtered(requested: bytes) -> tuple[Filter, bytes]:
     """The inverse of `encode_filtered`. Raises InvalidRequest unless a gateway can have encoded it."""
     end = _HEAD.size + _HEAD.unpack_from(requested)[1]
     try:
-        return parse_filter(requested[_HEAD.size : end].decode()), requested[end:]
+        return parse_call_filter(requested[_HEAD.size : end].decode()), requested[end:]
     except UnicodeDecodeError as error:
         raise invalid_filter("the filter is not UTF-8") from error
 

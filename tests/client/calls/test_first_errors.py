@@ -36,7 +36,7 @@ each_kind_of_model = pytest.mark.parametrize("define", [make_dataclass, msgspec.
 
 @virtual_time
 async def test_the_advice_for_a_naive_time_finds_stored_times_without_an_offset():
-    """`$zone` comes first, because an offset finds only the others."""
+    """An offset in its place is refused too, because it says nothing about the stored times."""
     async with client_of() as client:
         days = client.namespace("day/").with_codec("json")
         await days.set_many({"naive": {"at": JULY.isoformat()}, "aware": {"at": JULY.replace(tzinfo=UTC)}})
@@ -44,13 +44,14 @@ async def test_the_advice_for_a_naive_time_finds_stored_times_without_an_offset(
         async def since(moment):
             return sorted([each.key async for each in days.query({"at": {"$gte": moment}}, allow_scan=True)])
 
-        with pytest.raises(InvalidRequest, match=r"\$zone.*offset instead matches only stored times that") as raised:
+        with pytest.raises(InvalidRequest, match=r"\$zone.*also applies to stored times") as raised:
             await since(JANUARY)
         advised = json.loads(re.search(r"\{.*\}", str(raised.value))[0])
         assert await since(advised) == [b"aware", b"naive"]
-        assert await since(JANUARY.replace(tzinfo=UTC)) == [b"aware"]
+        with pytest.raises(InvalidRequest, match=r"'day/naive' has a time without an offset in 'at'.*\$zone"):
+            await since(JANUARY.replace(tzinfo=UTC))
 
-        with pytest.raises(InvalidRequest, match=r"\$zone.*offset instead matches only stored times that"):
+        with pytest.raises(InvalidRequest, match=r"\$zone.*also applies to stored times"):
             await days.patch("naive", minimum={"at": JANUARY})
         await days.patch("naive", minimum={"at": advised})
         assert (await days.get("naive")).value == {"at": advised["$date"]}

@@ -122,7 +122,7 @@ async def test_a_gateway_learns_the_index_by_which_a_token_sorts(monkeypatch):
         run_criteria = Planner.run_criteria
 
         def without_catalog(planner, *arguments, **options):
-            planner._catalog = KnownCatalog(GroupCatalog())
+            planner.catalog = KnownCatalog(GroupCatalog())
             return run_criteria(planner, *arguments, **options)
 
         monkeypatch.setattr(Planner, "run_criteria", without_catalog)

@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
 from ringhold.core.wire.page_token import damaged_token, query_checksum
 from ringhold.core.wire.positions import QueryCursor, edge_after, position_in, token_of
 from ringhold.node.state.statemachine.query_spec import PageLimits
@@ -65,7 +65,6 @@ class FilteredDeletes:
     async def delete_page(
         self,
         request: kv_pb2.DeleteRangeRequest,
-        wanted: Filter,
         topology: Topology,
         deadline: float,
         user: Permissions | None,
@@ -73,7 +72,7 @@ class FilteredDeletes:
         """Delete one page of a key range. Raises as a scan, and Incomplete if the request should be repeated."""
         limits = self._scatter_gather.limits
         selection = scanned(scan_of(request), topology, limits)
-        bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), wanted)
+        bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), selection.plan.spec.test.filter)
         checksum = plan_checksum(selection.plan, "delete")
         count, start = 0, None
         if request.page_token:

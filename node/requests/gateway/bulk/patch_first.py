@@ -26,7 +26,7 @@ from ringhold.api.proto.ringhold.v1.queries_pb2 import (
     QueryRequest,
     QueryResponse,
 )
-from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_filter
+from ringhold.core.language.filters.parsing import Filter, invalid_filter, parse_call_filter
 from ringhold.core.wire.commands import NO_ANCHOR
 from ringhold.core.wire.hash_tags import home_key_of
 from ringhold.node.state.statemachine.encoding import decode_row
@@ -273,7 +273,7 @@ class FirstPatches:
         check_criteria(criteria, limits)
         limits.check_request_id(request.request_id)
         checked_ttl(request.edits.new_ttl_ms)
-        wanted = parse_filter(criteria.filter)
+        wanted = parse_call_filter(criteria.filter)
         operand = requested_edits(request.edits, limits, filter_text=wanted.text)
         return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user, [])
 

@@ -30,7 +30,6 @@ from ringhold.core.wire.read_tokens import (
     encode_read_token,
     examines_too_much,
     is_in_scope,
-    key_of_query,
     stripe_of,
     tag_of_shard,
 )
@@ -212,16 +211,24 @@ class GuardedQueries:
         """The memory budget for the matches, which are kept from page to page."""
 
     async def answer(
-        self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
+        self,
+        request: queries_pb2.QueryRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        turn_key: bytes,
     ) -> queries_pb2.QueryResponse:
-        """Run the query. Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and the gather."""
+        """Run the query. Raises ANSWER_TOO_LARGE, RECORD_NOT_SORTABLE, and as the planner and the gather.
+
+        `turn_key` is the `key_of_query` of the request as the client has sent it.
+        """
         tag = tag_of_shard(request.criteria)
         check_guarded(request, self._scatter_gather.limits)
         criteria, order = queries_pb2.Criteria(allow_scan=bool(tag)), parse_order(request.order_by)
         criteria.MergeFrom(request.criteria)
         own_writes = {each.key: each.value if each.HasField("value") else None for each in request.own_writes}
         asked = GuardedCall(request, tag, order, own_writes, deadline, topology)
-        self._scatter_gather.limits.check_key(turn_key := key_of_query(criteria))
+        self._scatter_gather.limits.check_key(turn_key)
         preferences = Preferences(order, sort=sort_options(request, QueryCursor()))
         async with self._memory.enter() as reservation:
             answer = partial(self._answer, asked, reservation)

@@ -17,7 +17,7 @@ from ringhold.api.limits import Limits, too_large
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.conditions import And, ElementMatch, Or, paths_of
-from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
 from ringhold.core.language.slicing import Sliced
@@ -620,7 +620,7 @@ def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequen
 
 def check_criteria(criteria: queries_pb2.Criteria, limits: Limits) -> Filter:
     """Returns the parsed filter. Raises InvalidRequest."""
-    parsed = parse_filter(criteria.filter or "{}")
+    parsed = parse_call_filter(criteria.filter or "{}")
     if len(criteria.prefix) > limits.key_bytes_max:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
     if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:

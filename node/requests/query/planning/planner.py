@@ -63,7 +63,7 @@ class Planner:
 
     def __init__(self, scatter_gather: PartitionReader) -> None:
         self._scatter_gather = scatter_gather
-        self._catalog = KnownCatalog(GroupCatalog())
+        self.catalog = KnownCatalog(GroupCatalog())
 
     def run(
         self,
@@ -107,7 +107,7 @@ class Planner:
 
     def indexes_on(self, prefix: bytes) -> Sequence[KnownIndex]:
         """The indexes that have all keys with a prefix, in the newest catalog that this gateway has seen."""
-        return self._catalog.by_prefix.on_key(prefix)
+        return self.catalog.by_prefix.on_key(prefix)
 
     async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
         """The id and the definition of an index in all partitions; None if it is not declared."""
@@ -124,7 +124,7 @@ class Planner:
     async def _until_agreed(
         self, planning: Planning[Planned], answer: Callable[[Planned], Awaitable[Answer]], deadline: float
     ) -> Answer:
-        catalog = self._catalog
+        catalog = self.catalog
         for _ in range(PLANS_MAX):
             try:
                 try:
@@ -135,7 +135,7 @@ class Planner:
                     raise
             except CatalogDiffers as differs:
                 sent = KnownCatalog(differs.catalog)
-            if sent.version >= self._catalog.version:
-                self._catalog = sent
-            catalog = planning.learn(sent, self._catalog)
+            if sent.version >= self.catalog.version:
+                self.catalog = sent
+            catalog = planning.learn(sent, self.catalog)
         raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")

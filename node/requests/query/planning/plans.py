@@ -1,6 +1,7 @@
 """The types of planning: a gateway's copy of the index catalog, and the plans that it makes from that (planner.py)."""
 
 from collections.abc import Hashable, Mapping, Sequence
+from functools import cached_property
 from typing import NamedTuple, TypeAlias
 
 from msgspec import Struct
@@ -9,8 +10,11 @@ from ringhold.api.errors import Reason, RingholdError, error_for, format_key
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.indexes.prefix_table import PrefixTable
+from ringhold.core.language.values.paths import Path
 from ringhold.node.state.reading.assumed_indexes import serving_in
 from ringhold.node.state.statemachine.catalog import DROPPING, FAILED, definition_of, records_passed
 from ringhold.node.state.statemachine.query_spec import Edges, PageLimits, QuerySpec, RecordTest, Source
@@ -21,6 +25,7 @@ from ringhold.ring.topology import Topology, group_of_partition
 
 from ...router.records import is_stale
 from ..large_queries import QueryWeight
+from .index_choice import own_path
 from .plan_cache import FilterShapes
 from .request_filters import filter_identity
 
@@ -129,6 +134,19 @@ class KnownCatalog:
         self.request_shapes: dict[bytes, PlanShape] = {}
         self.filter_shapes = FilterShapes()
         self.lookups: dict[Hashable, LookupPlan] = {}
+
+    @cached_property
+    def fields_by_path(self) -> Mapping[Path, Sequence[tuple[KnownIndex, IndexField]]]:
+        """The fields of the lasting indexes, for each path that one of them reads as a number or in a zone."""
+        found: dict[Path, list[tuple[KnownIndex, IndexField]]] = {}
+        for index in self.lasting:
+            for field in index.definition.fields:
+                found.setdefault(own_path(field), []).append((index, field))
+        return {
+            path: fields
+            for path, fields in found.items()
+            if any(field.zone or field.conversion is Conversion.NUMBER for _, field in fields)
+        }
 
 
 class Probe(NamedTuple):

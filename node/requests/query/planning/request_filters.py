@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from ringhold.api.errors import Reason, error_for
-from ringhold.core.language.filters.parsing import Filter, parse_filter
+from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.slicing import Result, Sliced
 from ringhold.core.wire.filtered import Filterable
 from ringhold.node.base.runtime.event_loop import next_slice
@@ -15,7 +15,7 @@ def filter_of(request: Filterable) -> Filter | None:
     """The parsed filter; None if all records match. Raises InvalidRequest."""
     if not request.filter:
         return None
-    parsed = parse_filter(request.filter)
+    parsed = parse_call_filter(request.filter)
     if parsed.is_empty:
         return None
     return parsed

@@ -1,0 +1,70 @@
+"""Rewrites a filter so that it reads fields as indexes declare them. node/requests/query/borrowed_readings.py says how.
+
+The result is an ordinary filter: a number becomes a `$numberDecimal`, and a time gets a `$zone`. A day gets none,
+because that would also move its limits for the stored times that have an offset.
+"""
+
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Literal, TypeAlias
+
+from ..indexes.conversions import Conversion
+from ..indexes.time_zones import TimeZone
+from ..values.comparisons import Operator
+from ..values.paths import Path, names_of
+from .parsing import CONVERSIONS, LOGICAL, Filter, encode_canonical, has_operators, parse_json
+
+FieldReading: TypeAlias = Literal[Conversion.NUMBER] | TimeZone
+"""What a filter may borrow: that the strings of a field are numbers, or the zone of its times without an offset."""
+
+Readings: TypeAlias = Mapping[Path, FieldReading]
+
+_COMPARING = frozenset({*Operator, "$ne", "$not", "$elemMatch"})
+_LISTING = frozenset({"$in", "$nin", "$all"})
+
+
+def with_readings(wanted: Filter, readings: Readings) -> str:
+    """The text of a filter whose operands have these readings, unless they name one themselves.
+
+    >>> from ringhold.core.language.filters.parsing import parse_filter
+    >>> with_readings(parse_filter('{"a": {"$in": [1, "1"]}, "b": 1}'), {("a",): Conversion.NUMBER})
+    '{"a":{"$in":[{"$numberDecimal":"1"},"1"]},"b":1}'
+    """
+    return encode_canonical(_of_filter(parse_json(wanted.text), (), readings)).decode()
+
+
+def _of_filter(written: dict[str, Any], base: Path, readings: Readings) -> dict[str, Any]:
+    rewritten: dict[str, Any] = {}
+    for name, value in written.items():
+        if name in LOGICAL:
+            rewritten[name] = [_of_filter(each, base, readings) for each in value]
+        else:
+            rewritten[name] = _of_field(value, base + names_of(name), readings)
+    return rewritten
+
+
+def _of_field(written: Any, path: Path, readings: Readings) -> Any:
+    if not has_operators(written):
+        return _of_operand(written, path, readings)
+    rewritten = dict(written)
+    for operator, argument in written.items():
+        if operator in _LISTING:
+            rewritten[operator] = [_of_field(each, path, readings) for each in argument]
+        elif operator == "$elemMatch" and all(name in LOGICAL or not name.startswith("$") for name in argument):
+            rewritten[operator] = _of_filter(argument, path, readings)
+        elif operator in _COMPARING:
+            rewritten[operator] = _of_field(argument, path, readings)
+    return rewritten
+
+
+def _of_operand(written: Any, path: Path, readings: Readings) -> Any:
+    reading = readings.get(path)
+    if isinstance(written, list):
+        return [_of_operand(each, path, readings) for each in written]
+    if not isinstance(written, dict):
+        is_number = type(written) in (int, Decimal) and reading is Conversion.NUMBER
+        return {"$numberDecimal": str(written)} if is_number else written
+    if written.keys().isdisjoint(CONVERSIONS):
+        return {name: _of_operand(member, (*path, name), readings) for name, member in written.items()}
+    is_time = len(written.get("$date", "")) > len("2026-01-31")
+    return {"$zone": reading.text, **written} if is_time and isinstance(reading, TimeZone) else written
