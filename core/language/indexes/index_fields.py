@@ -3,6 +3,7 @@
 See docs/guide/indexes.md. Functions raise InvalidRequest.
 """
 
+import dataclasses
 import json
 import re
 from dataclasses import dataclass, replace
@@ -40,11 +41,11 @@ class PathStep:
     name: str
     earlier: tuple[str, ...] = ()
     default: str | None = None
+    member_names: tuple[str, ...] = dataclasses.field(init=False, repr=False, compare=False)
+    """The names as records have them, in the order in which they are tried. Planning asks for them very often."""
 
-    @property
-    def member_names(self) -> tuple[str, ...]:
-        """The names as records have them, in the order in which they are tried."""
-        return tuple(map(unescaped, (self.name, *self.earlier)))
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "member_names", tuple(map(unescaped, (self.name, *self.earlier))))
 
     @property
     def position(self) -> int | None:

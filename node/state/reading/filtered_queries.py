@@ -301,6 +301,7 @@ def _index_matches(
             return NodeMatches(found, has_more=False, read_until=read.read_until)
         if examination.examined + skipped >= spec.limits.examined_max or not examination.has_work_left():
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
+        yield 0  # the caller may now know of a cheaper way, and spare the page its next merge
         remaining, limit_max = yield from _next_read(entries, pairs, len(groups))
         if remaining.end and remaining.start >= remaining.end:
             return NodeMatches(found, has_more=False)

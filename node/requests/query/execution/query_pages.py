@@ -190,7 +190,7 @@ class QueryService:
             response.join_offer = msgspec.msgpack.encode(QueryCursor(planned.choice))
         if request.explain:
             await explain_choice(response.explanation, planned, found)
-            explain_sort(response, sort)
+            await explain_sort(response, sort)
         return response
 
     async def _marked_if_covered(self, selection: QuerySelection, planned: QueryPlan) -> QuerySelection:
@@ -240,7 +240,7 @@ class QueryService:
         except InvalidRequest as error:
             if sort is None or error.reason != Reason.INDEX_NEEDED or _is_gap_refusal(error):
                 raise
-            raise sort.with_remedy(error) from None
+            raise await with_pauses(sort.with_remedy(error)) from None
         # Set even if the page took only one read, because the number of reads would reveal hidden keys.
         found.is_inexact = selection.hides_keys and can_move(plan.spec)
         describe(response, found, plan, call.context.topology, call.checksum)
@@ -278,7 +278,7 @@ class QueryService:
         if not request.stored_format:  # the Python client also merges pages itself, so it checks them all
             check_times(request, found.page.matches)
         if sort is not None:
-            response.warnings.extend(warnings_of(sort, found.sorted_parts))
+            response.warnings.extend(await with_pauses(warnings_of(sort, found.sorted_parts)))
             if not request.page_token:
                 await self._sort_fields.check(request, sort, found.sorted_parts, context.topology, context.deadline)
 

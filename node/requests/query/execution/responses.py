@@ -17,7 +17,7 @@ from ..planning.criteria_planning import QueryPlan
 from ..planning.field_bounds import Scope
 from ..planning.index_advice import advice_on
 from ..planning.plans import Plan
-from ..planning.sort_planning import PlannedSort
+from ..planning.sort_planning import PlannedSort, with_advice
 from .pipeline_types import QueryResult, QuerySelection
 from .scatter_gather import GatheredPage
 
@@ -108,7 +108,7 @@ async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPla
     explanation.advice = abbreviated(". ".join(filter(None, advice)))
 
 
-def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) -> None:
+async def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) -> None:
     """Add the offset and the sort. Advice on an index for the order replaces any other, because it also filters."""
     explanation = response.explanation
     explanation.skipped = response.skipped
@@ -121,7 +121,8 @@ def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) 
         sign = "-" if sorting.descending != (place in sorting.inverted) else ""
         explanation.sorted_by.append(sign + abbreviated(str(field)))
     if sort.refusal is not None:
-        explanation.advice = f"a sort examines at most {sorting.examined_max:,} records: {sort.refusal.message}"
+        refusal = await with_pauses(with_advice(sort.refusal))
+        explanation.advice = f"a sort examines at most {sorting.examined_max:,} records: {refusal.message}"
 
 
 def explain_gathering(

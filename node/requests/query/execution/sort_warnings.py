@@ -14,12 +14,13 @@ near its limit of records or of work, or it has made a large scan that the calle
 from collections.abc import Sequence
 
 from ringhold.core.language.indexes.sort_orders import GAP_CAUSES, SCANS_AFTER_INDEX
+from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.merge import NodeMatches
 from ringhold.node.state.statemachine.query_spec import Sorting
 
 from ..leader.sorting import share_of_limits
 from ..planning.index_advice import range_advice
-from ..planning.sort_planning import PlannedSort
+from ..planning.sort_planning import PlannedSort, with_advice
 
 WARNING_SHARE = 1 / 4
 """The fraction of either sort limit from which a query warns. It leaves time to create the index."""
@@ -38,9 +39,9 @@ def sorted_records(sorting: Sorting, answers: Sequence[NodeMatches]) -> int:
     return sum([each.examined - each.examined_besides for each in answers])
 
 
-def warnings_of(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+def warnings_of(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Sliced[list[str]]:
     """The warnings for one page, given the answer of each leader."""
-    return _limit_warnings(sort, answers) + _scan_warnings(sort, answers)
+    return (yield from _limit_warnings(sort, answers)) + _scan_warnings(sort, answers)
 
 
 def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
@@ -54,7 +55,7 @@ def _scan_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[st
     return [f"{SCANS_FOR_GAPS}, or {range_advice(sort.sorting.fields[0])}"]
 
 
-def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[str]:
+def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> Sliced[list[str]]:
     """Warn of a sort near its limits. The message has no varying number, so that Python shows it only once."""
     if sort.refusal is None:  # it says which index is missing; without it, there is nothing to advise
         return []
@@ -64,8 +65,9 @@ def _limit_warnings(sort: PlannedSort, answers: Sequence[NodeMatches]) -> list[s
     work = sum(works) if sorting.index is None else max(works, default=0)
     if share_of_limits(sorted_records(sorting, answers), work, sorting) < WARNING_SHARE:
         return []
+    refusal = yield from with_advice(sort.refusal)
     message = (
         "this query is sorted in memory and has used at least a quarter of the sort limit. It will fail with more than "
-        f"{sorting.examined_max:,} records, or fewer large ones: {sort.refusal.message}"
+        f"{sorting.examined_max:,} records, or fewer large ones: {refusal.message}"
     )
     return [message]

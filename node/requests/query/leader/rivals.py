@@ -5,11 +5,13 @@ only when the plan has turned out to be costly. So a good plan pays nothing for 
 """
 
 from collections.abc import Sequence
+from itertools import takewhile
 
 from msgspec import Struct
 
 from ringhold.core.language.filters.conditions import Condition, Or, all_of, paths_of
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.slicing import Sliced
 from ringhold.node.state.statemachine.query_spec import Rivals
 from ringhold.node.state.storage.keyspace import Bounds
@@ -62,16 +64,25 @@ class RivalSearch:
         self._indexes = indexes
         self._tries_left = TRIES_MAX
 
-    def of_filter(self, root: Condition) -> Sliced[list[Rival]]:
-        return self._of_parts([], parts_of(root))
+    def of_filter(self, root: Condition, planned: IndexDefinition | None) -> Sliced[list[Rival]]:
+        """The rivals of a plan that reads the index `planned`, or if that is None several."""
+        return self._of_parts([], parts_of(root), planned)
 
-    def _of_parts(self, outer: Sequence[Condition], parts: Sequence[Condition]) -> Sliced[list[Rival]]:
+    def _of_parts(
+        self, outer: Sequence[Condition], parts: Sequence[Condition], planned: IndexDefinition | None = None
+    ) -> Sliced[list[Rival]]:
         """The rivals for the records that meet all conditions, in indexes that read a field of the `parts`."""
         names = [{path[0] for path in paths_of(part)} for part in parts]
+        own_names = set[str]().union(*names)
+        all_names = own_names.union([path[0] for each in outer for path in paths_of(each)])
+        tried = [] if planned is None else [selecting_part(planned, all_names)]
         found: list[Rival] = []
         for index in self._indexes:
-            fields = index.definition.fields
-            if any(not each.isdisjoint(field.steps[0].member_names) for each in names for field in fields):
+            _, _, fields = selecting = selecting_part(index.definition, all_names)
+            if all(own_names.isdisjoint(each.steps[0].member_names) for each in fields):
+                continue
+            if selecting not in tried:
+                tried.append(selecting)
                 found += yield from self._in_index(index, [*outer, *parts])
             # Conditions on an array, as in `$all`, may be met by different elements. Each has its own entries.
             of_first = [at for at, each in enumerate(names) if not each.isdisjoint(fields[0].steps[0].member_names)]
@@ -103,3 +114,9 @@ class RivalSearch:
         if len(access.selected) - 1 in index.single_places:
             access = (yield from narrowed_access(access, scope)) or access
         return [Ranges(index.definition.stored_name, tuple((yield from access.ranges_in_slices())))]
+
+
+def selecting_part(definition: IndexDefinition, names: set[str]) -> tuple[bytes, object, list[IndexField]]:
+    """What decides which records an index selects for a filter on these names. Its later fields only add an order."""
+    leading = takewhile(lambda field: not names.isdisjoint(field.steps[0].member_names), definition.fields)
+    return definition.prefix, definition.filter, list(leading)

@@ -42,7 +42,7 @@ from .rivals import Ranges, Rival, RivalIndex, RivalSearch, usable_indexes
 COST_MIN = 48
 """A plan that costs less is not compared with anything, because that would take a good part of its time."""
 
-FIRST_ROWS = 24
+FIRST_ROWS = 8
 """A page is first compared after this many rows, which show how often its records match."""
 
 GAIN_MIN = 2
@@ -277,7 +277,9 @@ class WayChoice:
 
     def _all_rivals(self) -> Sliced[list[Rival]]:
         if self._found is None:
-            self._found = yield from RivalSearch(self._usable_indexes()).of_filter(self._filter.root)
+            source = self._spec.source
+            planned = self._viewed.ready_index(source.declared.get(source.index, 0))
+            self._found = yield from RivalSearch(self._usable_indexes()).of_filter(self._filter.root, planned)
         return self._found
 
     def _entries_of(self, whole: Ranges) -> Entries:

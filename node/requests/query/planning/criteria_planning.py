@@ -72,11 +72,13 @@ from .plans import (
 )
 from .selection_ranges import bounds_of_keys, invalid
 from .sort_planning import (
+    IndexLacking,
     PlannedSort,
     SortOptions,
     best_sort_index,
     is_for_lack_of_index,
     planned_sort,
+    with_advice,
     without_source,
 )
 
@@ -241,7 +243,8 @@ class CriteriaPlanning:
             wanted, sort = await with_pauses(self._choose_to_sort(self._sort, catalog))
             chosen = self._chosen
         if isinstance(chosen, RingholdError):
-            raise chosen
+            self._chosen = await with_pauses(with_advice(chosen))
+            raise self._chosen
         may_find_index = sort is not None and wanted.choice == SCAN and self._may_sort_by_index
         is_settled = self._is_catalog_current or (wanted.choice is not None and not may_find_index)
         # Leaders refuse the plan if their catalog has at least this version. 0 turns that check off.
@@ -302,7 +305,7 @@ class CriteriaPlanning:
         source = yield from choose(unordered, catalog, unready)
         self._chosen = source
         if isinstance(source, RingholdError):
-            self._chosen = without_source(refusal, source)
+            self._chosen = yield from without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
         is_unbounded = is_for_lack_of_index(source) or (isinstance(source, IndexChoice) and source.may_have_gaps)
         if self._may_sort_by_index and (source is None or (is_unbounded and wanted.sorts_by_not_null)):
@@ -504,7 +507,7 @@ def _last_resort(
         return still_unready(awaited, unready[awaited.id], wanted.user)
     if wanted.choice not in (None, SCAN):
         return invalid_token("the index of the page token has been dropped or changed: restart the query")
-    return (yield from needs_index(_unserved(wanted, catalog)))
+    return IndexLacking(lambda: needs_index(_unserved(wanted, catalog)))
 
 
 def _not_null_indexes(wanted: Wanted, catalog: KnownCatalog) -> list[KnownIndex]:

@@ -161,6 +161,8 @@ def values_of(field: IndexField, scope: Scope, *, descending: bool = False) -> V
     have a single value. Of two bounds that is the one at which a query begins to read.
     """
     found = _of_each_condition(field, scope, partial(values_of, descending=descending))
+    if len(found) == 1:
+        return found[0]
     # The last of equals is taken, which for a single value is the intersection of all its conditions.
     return min(reversed(found), key=lambda each: _width(each, descending=descending), default=None)
 

@@ -95,7 +95,7 @@ def parse_order(texts: Sequence[str]) -> Order:
 
 
 def own_path(field: IndexField) -> Path:
-    return tuple(step.member_names[0] for step in field.steps)
+    return tuple([step.member_names[0] for step in field.steps])
 
 
 def is_sorted_by(wanted: IndexField, field: IndexField) -> bool:
@@ -249,7 +249,7 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
         access = Access(definition, (yield from _selected(definition, root, scope, order)), place)
         if access.selected and access.equalities >= place and (may_read_all or access.is_bounded):
             found.append(access)
-    return min(found, key=Access.rank, default=None)
+    return found[0] if len(found) == 1 else min(found, key=Access.rank, default=None)
 
 
 Ranking = list[tuple[int, Access]]
@@ -332,6 +332,8 @@ def _shared_depth(one: IndexField, other: IndexField) -> int:
 
 def shared_path(definition: IndexDefinition, field: IndexField) -> Path:
     """The longest beginning of a field's path that another field of the index has, too."""
+    if len(definition.fields) == 1:
+        return ()
     depth = max((_shared_depth(field, other) for other in definition.fields if other is not field), default=0)
     return own_path(field)[:depth]
 

@@ -9,15 +9,16 @@ that takes several reads, it starts again when it meets a record twice or a key 
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ringhold.api.errors import Reason, RingholdError, error_for
+from ringhold.api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ringhold.api.limits import Limits
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.page_token import invalid_token
 from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
 
@@ -42,6 +43,19 @@ class SortOptions(NamedTuple):
     """Whether an index may supply the records that have a value (`best_sort_index`)."""
 
 
+class IndexLacking(InvalidRequest):
+    """INDEX_NEEDED without its advice, which costs more than a small sort, and which a sort seldom needs."""
+
+    def __init__(self, advised: Callable[[], Sliced[InvalidRequest]]) -> None:
+        super().__init__(Reason.INDEX_NEEDED, "no index serves the query")
+        self.advised = advised
+
+
+def with_advice(error: RingholdError) -> Sliced[RingholdError]:
+    """The error as a caller gets it."""
+    return (yield from error.advised()) if isinstance(error, IndexLacking) else error
+
+
 class PlannedSort(NamedTuple):
     """A sort in memory. `refusal` says why no index gives the order; `read_by` which index each field is read like."""
 
@@ -51,13 +65,13 @@ class PlannedSort(NamedTuple):
     scans_unasked: bool = False
     """Whether it scans for the matches that its index lacks, although the caller has not allowed a scan."""
 
-    def with_remedy(self, error: RingholdError) -> RingholdError:
+    def with_remedy(self, error: RingholdError) -> Sliced[RingholdError]:
         """Add advice to the error of a sort that has exceeded its limits."""
         if self.refusal is None:
             message = f"{error.message}. An index now provides the order: restart the query"
             return error_for(error.reason, message, error.details)
-        message = f"{error.message}: {self.refusal.message}"
-        return error_for(self.refusal.reason, message, {**self.refusal.details, **error.details})
+        refusal = yield from with_advice(self.refusal)
+        return error_for(refusal.reason, f"{error.message}: {refusal.message}", {**refusal.details, **error.details})
 
 
 def is_for_lack_of_index(chosen: object) -> bool:
@@ -109,12 +123,13 @@ def _typed_readings(field: IndexField, indexes: Sequence[KnownIndex]) -> dict[in
     return {each.token_id: it for each in whole for it in typed if reads_alike(it, each.definition.fields[0])}
 
 
-def without_source(refusal: object, of_source: RingholdError) -> RingholdError:
+def without_source(refusal: object, of_source: RingholdError) -> Sliced[RingholdError]:
     """The error of a query for which no index gives the order, and none finds the records to sort."""
     if of_source.reason != Reason.INDEX_NEEDED or not isinstance(refusal, RingholdError):
         return of_source
     if refusal.reason != Reason.INDEX_NEEDED:
         return refusal
+    refusal = yield from with_advice(refusal)
     message = f"no index finds the records to sort: give allow_scan to read them all. Also, {refusal.message}"
     return error_for(refusal.reason, message, refusal.details)
 
