@@ -17,13 +17,12 @@ from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import compress, cycle, zip_longest
+from itertools import compress, zip_longest
 from operator import itemgetter
 from types import MappingProxyType
 from typing import TypeAlias
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from ringhold.core.language.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ringhold.core.wire.hash_tags import has_hash_tag
@@ -38,10 +37,12 @@ from ..storage.keyspace import (
     END,
     PREFIX_BYTES,
     Bounds,
+    index_prefix,
     leading_fields,
     row_key,
 )
 from .projection import chosen_by, project_row
+from .sparse_ranges import SparseRanges
 from .united_indexes import united_pairs
 
 CHUNK_SPARE = 3
@@ -484,18 +485,29 @@ def _pairs_of_sparse_ranges(
     source = spec.source
     pair_at = source.pair_offset()
     unread = source.ranges_in_order()
+    reader = SparseRanges(view)
+    begins = [index_prefix(group, source.index) for group in groups]
     found: list[GroupPair] = []
     count = 1  # if the ranges are dense, little is read in vain
     while unread and groups and len(found) <= spec.limits.matches_max:
-        ranges = [each for bounds in unread[:count] for each in replace(source, bounds=bounds).stored_ranges(groups)]
-        scans = view.scan_keys(ranges, limit=SPARSE_PAIRS_MAX + 1, reverse=source.descending)
-        yield len(ranges) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
-        if max(map(len, scans)) > SPARSE_PAIRS_MAX:
+        some = sorted(next(source.portions_of(unread[:count], count)))
+        if not some[-1].end:  # a range up to the end of the index
             break
-        pairs = [(key[pair_at:], group) for group, keys in compress(zip(cycle(groups), scans), scans) for key in keys]
+        pairs: list[GroupPair] = []
+        step = per_slice(SEEK_WORK * len(some))
+        for first in range(0, len(groups), step):
+            seeks, keys = reader.seeks, reader.keys
+            limit = SPARSE_PAIRS_MAX + 1
+            scans = reader.first_keys(begins[first : first + step], some, limit=limit, reverse=source.descending)
+            yield (reader.seeks - seeks) * SEEK_WORK + (reader.keys - keys) * PAIR_WORK
+            if max(map(len, scans.values()), default=0) > SPARSE_PAIRS_MAX:
+                return found, unread
+            pairs += [(key[pair_at:], groups[first + place]) for (place, _), each in scans.items() for key in each]
         found += sorted(pairs, key=_pair_of, reverse=source.descending)
-        del unread[:count]
-        count = per_slice(SEEK_WORK * len(groups))
+        del unread[: len(some)]
+        # As many ranges as the rest of the page needs, if they are like those so far.
+        needed = (spec.limits.matches_max + 1 - len(found)) * len(some) // (len(pairs) + 1)
+        count = max(1, min(needed, 4 * len(some), per_slice(SEEK_WORK)))
     return found, unread
 
 
