@@ -5,10 +5,14 @@ a function of just the keys and versions that it has read, whatever the plan is 
 holds the ranges and a digest of these. See docs/internals/transactions.md.
 
 Index entries of other shards or prefixes are skipped, but count toward the limit. If there are more than a few, the
-gateway also tries the range of the query's keys, and uses the smaller source.
+gateway also tries the range of the query's keys, and uses the smaller source. If the planned index has many
+entries, it likewise tries the index that has the fewest for the filter. Any index in which each match has an entry
+protects against phantoms, so the token simply holds the ranges that were read.
 """
 
+from bisect import bisect_right
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import groupby
 
@@ -19,6 +23,7 @@ from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.text_times import may_have_time
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.merge import Match, NodeMatches, response_bytes
@@ -36,8 +41,16 @@ from ringhold.core.wire.read_tokens import (
 from ringhold.core.wire.transactions import TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX
 from ringhold.node.base.runtime.event_loop import next_idle_slice
 from ringhold.node.base.runtime.slices import ITEM_WORK, with_pauses
+from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.state.reading.queries import RANGES_MAX, projected
-from ringhold.node.state.statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
+from ringhold.node.state.statemachine.encoding import (
+    NO_INDEXES,
+    ROW,
+    ROW_HEAD_BYTES,
+    decode_row,
+    split_valid_indexes,
+    value_in_row,
+)
 from ringhold.node.state.statemachine.query_spec import (
     NO_INDEX,
     Output,
@@ -46,6 +59,7 @@ from ringhold.node.state.statemachine.query_spec import (
     RecordTest,
     Sorting,
     Source,
+    selected_entries,
 )
 from ringhold.node.state.statemachine.range_checks import PartitionDigests
 from ringhold.node.state.storage.keyspace import END, Bounds, bounds_after, keys_with_prefix
@@ -57,7 +71,8 @@ from ...router.response_memory import ResponseMemory, ResponseReservation
 from ...transactions.turns import TransactionTurns
 from ..leader.sorting import AbsentFields, sorted_query
 from ..planning.criteria_planning import Preferences, QueryPlan
-from ..planning.index_choice import Order, is_sorted_by, parse_order
+from ..planning.index_choice import NO_ORDER, Order, is_sorted_by, parse_order
+from ..planning.plan_cache import ranked
 from ..planning.planner import Planner
 from ..planning.plans import Reading
 from ..planning.request_filters import filter_in_time
@@ -74,6 +89,10 @@ PAGE_MATCHES_MAX = 1_000
 
 SKIPPED_FEW = 32
 """With more entries of other shards in the ranges of an index, the keys of the shard may be the smaller source."""
+
+PLANNED_SHARE = 1 / 10
+"""Once a plan has used this much of a transaction's limit, the gateway counts the entries of its rivals. That takes a
+further round trip, which a smaller query would notice."""
 
 EDGES_BYTES_MAX = TOKEN_BYTES_MAX // 2
 """The most bytes for a token's ranges. The rest is for its prefixes, and the pair at which the query ended."""
@@ -103,6 +122,8 @@ class SourceReader:
 
     def __init__(self, *, asked: GuardedCall, wanted: Filter, source: Source, limit: int) -> None:
         self.source = source
+        self._rest: Source | None = source
+        self._count = min(max(FIRST_PAGE_MATCHES, limit) if limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
         self.matches: list[Match] = []
         self.examined = len(source.ranges) or 1
         self.examined_bytes = 0
@@ -123,15 +144,14 @@ class SourceReader:
     async def run(
         self, scatter_gather: ScatterGather, groups: Sequence[int], reservation: ResponseReservation, share_max: float
     ) -> bool:
-        """Read the source. Returns False if that takes more than `share_max`. Raises as `ScatterGather.gather`."""
-        source, asked = self.source, self._asked
+        """Read on. Returns False if the source takes more than `share_max`. Raises as `ScatterGather.gather`."""
+        asked = self._asked
         # Across shards, leaders read ahead in every partition, so their count would not tell what they have skipped.
-        leader_skips = bool(source.index and asked.tag)
+        leader_skips = bool(self.source.index and asked.tag)
         test = RecordTest((asked.request.criteria.prefix,), asked.tag) if leader_skips else RecordTest()
-        count = min(max(FIRST_PAGE_MATCHES, self._limit) if self._limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
-        while True:
+        while (source := self._rest) is not None and self.share <= share_max:
             left = max(1, int(share_max * EXAMINED_MAX) + 1 - self.examined)
-            limits = PageLimits(min(count, left), scatter_gather.limits.page_bytes_max, examined_max=left)
+            limits = PageLimits(min(self._count, left), scatter_gather.limits.page_bytes_max, examined_max=left)
             spec = QuerySpec(source, limits, test, Output(with_records=True))
             gathered = await scatter_gather.gather(groups, spec, Reading(), asked.deadline)
             page = gathered.merge(spec, groups)
@@ -141,12 +161,12 @@ class SourceReader:
                 self.examined += skipped
             timeout_s = asked.deadline - scatter_gather.router.clock.now()
             await filter_in_time(self._examine(page.matches), timeout_s, next_idle_slice)
-            if self.share > share_max:
-                return False
-            if self._ended_at is not None or not page.more or page.resume is None:
-                return True
-            source = replace(source, bounds=bounds_after(source.bounds, page.resume, descending=source.descending))
-            count = min(4 * count, PAGE_MATCHES_MAX)
+            self._rest = None
+            if self._ended_at is None and page.more and page.resume is not None:
+                bounds = bounds_after(source.bounds, page.resume, descending=source.descending)
+                self._rest = replace(source, bounds=bounds)
+            self._count = min(4 * self._count, PAGE_MATCHES_MAX)
+        return self.share <= share_max
 
     def _examine(self, page: Sequence[Match]) -> Sliced[None]:
         prefix, tag = self._asked.request.criteria.prefix, self._asked.tag
@@ -181,8 +201,7 @@ class SourceReader:
             examined_bytes=self.examined_bytes,
         )
         if source.index:
-            assert planned.plan.definition is not None, "only a plan with one index has its ranges examined"
-            read.index, read.index_prefix = source.index, planned.plan.definition.prefix
+            read.index, read.index_prefix = source.index, definition_of(source, planned).prefix
             read.index_id = source.declared[source.index]
         bounds = source.bounds
         if (last := self._ended_at) is not None:
@@ -252,8 +271,11 @@ class GuardedQueries:
         response.examined_keys.extend(examination.first_keys())
         if request.explain:
             response.explanation.SetInParent()
-            response.explanation.index = planned.plan.index_name if read.index else ""
-        steps = results_of(asked, planned, examination.matches, is_in_order=is_in_order)
+            response.explanation.index = definition_of(examination.source, planned).name if read.index else ""
+        stored = examination.matches
+        if read.index not in (NO_INDEX, planned.plan.spec.source.index) and not asked.order.fields:
+            stored = await with_pauses(in_planned_order(stored, planned))
+        steps = results_of(asked, planned, stored, is_in_order=is_in_order)
         matches = await filter_in_time(steps, asked.deadline - self._scatter_gather.router.clock.now(), next_idle_slice)
         if request.count_only:
             response.count = len(matches)
@@ -276,10 +298,13 @@ class GuardedQueries:
         """
         smallest: tuple[SourceReader, bool] | None = None
         limit = 0 if asked.request.count_only else asked.request.limit
-        for source, is_in_order in sources_of(asked, planned):
+        for source, gives_order in sources_of(asked, planned):
+            is_in_order = gives_order
             examination = SourceReader(
                 asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
             )
+            if source.index and (rival := await self._narrower(asked, reservation, planned, examination)):
+                examination, is_in_order = rival, not asked.order.fields
             share_max = 1.0 if smallest is None else smallest[0].share
             if await examination.run(self._scatter_gather, planned.plan.groups, reservation, share_max):
                 smallest = examination, is_in_order
@@ -288,6 +313,29 @@ class GuardedQueries:
         if smallest is None:
             raise examines_too_much(Reason.ANSWER_TOO_LARGE)
         return smallest
+
+    async def _narrower(
+        self, asked: GuardedCall, reservation: ResponseReservation, planned: QueryPlan, of_plan: SourceReader
+    ) -> SourceReader | None:
+        """Begin to examine the plan. If a rival turns out to have fewer entries, examine all of that and return it."""
+        scatter_gather, groups = self._scatter_gather, planned.plan.groups
+        if not planned.rivals or await of_plan.run(scatter_gather, groups, reservation, PLANNED_SHARE):
+            return None
+        best, fewest = None, EXAMINED_MAX
+        for source in await with_pauses(rival_sources(planned)):
+            spec = QuerySpec(source, PageLimits(matches_max=fewest, bytes_max=1), result=Output(count_only=True))
+            with suppress(CatalogDiffers):  # the rival is not ready
+                counts = (await scatter_gather.gather(groups, spec, Reading(), asked.deadline)).counts.values()
+                entries = sum([each.pairs for each in counts])
+                if len(counts) == len(groups) and not any(each.last for each in counts) and entries < fewest:
+                    best, fewest = source, max(1, entries)
+        if best is None or await of_plan.run(scatter_gather, groups, reservation, fewest / EXAMINED_MAX):
+            return None
+        of_rival = SourceReader(asked=asked, wanted=planned.filter, source=best, limit=0)
+        with suppress(CatalogDiffers):
+            if await of_rival.run(scatter_gather, groups, reservation, 1.0):
+                return of_rival
+        return None
 
 
 def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
@@ -319,7 +367,7 @@ def sources_of(asked: GuardedCall, planned: QueryPlan) -> list[tuple[Source, boo
     bounds = keys_with_prefix(asked.request.criteria.prefix)
     keys = Source(NO_INDEX, bounds, outdated_from=planned_source.outdated_from)
     ranges = planned_source.ranges or [planned_source.bounds]
-    is_small = len(ranges) <= RANGES_MAX and sum(len(start) + len(end) for start, end in ranges) <= EDGES_BYTES_MAX
+    is_small = fit_into_token(ranges)
     if (planned_source.united or not is_small) and not (asked.tag or asked.request.criteria.allow_scan):
         message = (
             f"a query of a transaction uses at most {RANGES_MAX} ranges of one index: make one query for each branch "
@@ -331,6 +379,38 @@ def sources_of(asked: GuardedCall, planned: QueryPlan) -> list[tuple[Source, boo
     entries = replace(planned_source, bounds=Bounds(ranges[0].start, ranges[-1].end), merged_fields=0)
     gives_order = planned.sort is None and not planned_source.merged_fields
     return [(entries, is_unordered or gives_order), (keys, is_unordered)]
+
+
+def fit_into_token(ranges: Sequence[Bounds]) -> bool:
+    return len(ranges) <= RANGES_MAX and sum(len(start) + len(end) for start, end in ranges) <= EDGES_BYTES_MAX
+
+
+def rival_sources(planned: QueryPlan) -> Sliced[list[Source]]:
+    """The ranges of the other indexes in which each match has an entry."""
+    rivals = [each for each in planned.rivals if each.definition != planned.plan.definition]
+    sources = []
+    for position, access in (yield from ranked([each.definition for each in rivals], planned.filter, NO_ORDER)):
+        ranges = yield from access.ranges_in_slices()
+        if access.is_bounded and ranges and fit_into_token(ranges):
+            name, bounds = access.definition.stored_name, Bounds(ranges[0].start, ranges[-1].end)
+            sources.append(Source(name, bounds, ranges=ranges, declared={name: rivals[position].id}))
+    return sources
+
+
+def definition_of(source: Source, planned: QueryPlan) -> IndexDefinition:
+    known = [*planned.plan.declared.values(), *planned.rivals]
+    return next(each.definition for each in known if each.definition.stored_name == source.index)
+
+
+def in_planned_order(matches: Sequence[Match], planned: QueryPlan) -> Sliced[list[Match]]:
+    """Sort the matches of a rival as the plan would have met them: each at its first entry in the planned ranges."""
+    edges, placed = selected_entries(planned.plan.spec), []
+    for key, row in matches:
+        entries = split_valid_indexes(row[ROW_HEAD_BYTES:])
+        first = min([each for each in entries if bisect_right(edges, each) % 2], default=b"")  # odd: inside a range
+        placed.append((first + key, key, row))
+        yield ITEM_WORK * len(entries)
+    return [(key, row) for _, key, row in sorted(placed)]
 
 
 def results_of(
