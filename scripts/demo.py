@@ -1,8 +1,8 @@
 """`make demo`: starts three local nodes, imports and indexes a data set, and reads it through different nodes.
 
 The data set is the list of time zones in the package `tzdata`: `zone1970.tab` (zones and their countries) and
-`iso3166.tab` (names of the countries). The cluster then runs until Ctrl-C. With stdin closed, or with CI=true, it stops
-by itself.
+`iso3166.tab` (names of the countries), and whether each zone had summer time in some years. The cluster then runs until
+Ctrl-C. With stdin closed, or with CI=true, it stops by itself.
 """
 
 import asyncio
@@ -14,9 +14,11 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from importlib.resources import files
 from pathlib import Path
 from typing import Any, Self
+from zoneinfo import ZoneInfo
 
 from rich.console import Console
 from rich.text import Text
@@ -34,9 +36,10 @@ from ringhold.node.local.children import LocalNode, local_nodes
 
 NODES = 3
 WIDTH = 100
-BATCH = 100
 ZONE, COUNTRY, REGION = "Europe/Zurich", "BR", "Antarctica"
-INDEXES = {"country": "country_codes", "region": "region"}
+INDEXES = {"country": "country_codes", "region": "region", "summer_time": "summer_time", "zone": "zone"}
+YEARS = range(2020, 2025)
+TWO_CONDITIONS = json.dumps({"summer_time": True, "zone": ZONE})
 
 
 def zones() -> Iterator[dict[str, Any]]:
@@ -53,6 +56,14 @@ def zones() -> Iterator[dict[str, Any]]:
             "countries": [countries[code] for code in codes_of_zone],
             "comment": comment[0] if comment else "",
         }
+
+
+def years_of(zone: str) -> list[Set]:
+    """Records that say whether the clocks of a zone differed between January and July."""
+    with files("tzdata.zoneinfo").joinpath(zone).open("rb") as file:
+        rules = ZoneInfo.from_file(file)
+    offsets = {year: {datetime(year, month, 1, tzinfo=rules).utcoffset() for month in (1, 7)} for year in YEARS}
+    return [Set(f"{it}/{zone}", json.dumps({"zone": zone, "summer_time": len(offsets[it]) > 1})) for it in YEARS]
 
 
 def tab_rows(text: str) -> Iterator[list[str]]:
@@ -114,6 +125,7 @@ class Demo:
             self._query("country", COUNTRY, self._nodes[2])
             self._query("region", REGION, self._nodes[0])
             self._show_locations(client, [row["zone"] for row in rows])
+            self._query_two_conditions(client)
         self._show_commands()
 
     def show_nodes(self, seconds: float) -> None:
@@ -126,15 +138,15 @@ class Demo:
 
     def _import(self, client: Client, rows: Sequence[dict[str, Any]]) -> None:
         began = time.perf_counter()
-        for start in range(0, len(rows), BATCH):
-            client.batch([operation(row) for row in rows[start : start + BATCH]])
+        client.batch([operation(row) for row in rows])
+        client.batch([each for row in rows for each in years_of(row["zone"])])
         spent_ms = (time.perf_counter() - began) * 1000
-        self._step(f"{len(rows)} time zones imported in {spent_ms:.0f} ms, synced to disk")
+        self._step(f"{len(rows)} time zones imported in {spent_ms:.0f} ms, with their summer times, synced to disk")
 
     def _declare_indexes(self, client: Client) -> None:
         for name, field in INDEXES.items():
             client.create_index(name, fields=[field])
-        self._step(f"Indexes declared on the JSON fields {' and '.join(INDEXES.values())}, and built")
+        self._step(f"Indexes declared on the JSON fields {', '.join(INDEXES.values())}, and built")
 
     def _read(self) -> None:
         self._step(f"{ZONE} read through each of the nodes")
@@ -148,6 +160,14 @@ class Demo:
             found = gateway.find(index, value)
         self._step(f"{index} = {value}, asked of one node: {len(found)} zones from all nodes, in order")
         self._print_line(node.name, "  ".join(found))
+
+    def _query_two_conditions(self, client: Client) -> None:
+        how = client.query(TWO_CONDITIONS).explain()
+        wide = client.query({"summer_time": True}).count()
+        self._step(f"{TWO_CONDITIONS} read through the narrower index")
+        self._print_line(
+            "--explain", f"index {how.index}, {how.matches} matches, {how.examined} examined; summer_time has {wide}"
+        )
 
     def _show_locations(self, client: Client, keys: Sequence[str]) -> None:
         self._step("The hash of a key determines its partition (#), and the partition its leader")
@@ -172,6 +192,7 @@ class Demo:
             f"{command} get {ZONE}",
             f"{command} find country {COUNTRY} --values",
             f"""{command} set Mars/Olympus '{{"region": "Mars"}}'""",
+            f"{command} query '{TWO_CONDITIONS}' --explain",
             f"{command} count --index region --group",
             f"{command} status",
         ):

@@ -42,7 +42,8 @@ def test_demo_in_ci() -> None:
         assert f"node-{number}: " in output
     assert output.count("Africa/Abidjan#") == 1
     assert "America/Araguaina  America/Bahia" in output
-    assert output.count("\n") <= 26, "the steps scroll away"
+    assert "index zone, 5 matches" in output
+    assert output.count("\n") <= 29, "the steps scroll away"
     assert output.endswith("stopped\n")
 
 
