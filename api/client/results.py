@@ -139,8 +139,8 @@ class QueryExplanation:
     """The plan and statistics of a query. `explain_query` covers one page, and `explain` sums the pages it reads.
 
     * `route`: CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
-    * `index`: the index that `query` chose, or empty for a scan. If the branches of an `$or` use their own indexes,
-      `indexes` lists them all.
+    * `index`: the index that `query` has read, or empty for a scan. If the nodes or the branches of an `$or` have read
+      different ones, `indexes` lists them all.
     * `fields`: the fields of a declared index.
     * `partitions`, `ranges`: how many partitions were read, and how many ranges of index values in each.
     * `gather_ms`, `merge_ms`: how long the gateway waited for the `nodes`, and how long it took to build the page.

@@ -214,6 +214,7 @@ def added(earlier: QueryExplanation, later: QueryExplanation) -> QueryExplanatio
         matches=earlier.matches + later.matches,
         examined=earlier.examined + later.examined,
         skipped=earlier.skipped + later.skipped,
+        indexes=tuple(dict.fromkeys(earlier.indexes + later.indexes)),
         nodes=earlier.nodes + later.nodes,
         gather_ms=earlier.gather_ms + later.gather_ms,
         merge_ms=earlier.merge_ms + later.merge_ms,

@@ -57,7 +57,7 @@ class PlanJson(ExplanationJson, kw_only=True):
 
     index: str | None
     indexes: Annotated[
-        list[str], Meta(description="All indexes that were read. Each branch of an $or may use its own.")
+        list[str], Meta(description="All indexes that were read. Each node or branch of an $or may use its own.")
     ]
     advice: str
     sorted_by: list[str]
