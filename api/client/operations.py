@@ -31,7 +31,7 @@ from ...core.language.arguments import (
     wrong_type,
 )
 from ...core.language.documents.json_values import digits_of, encode_json
-from ...core.language.documents.untyped_json import encode_patched, limited_patch_depth
+from ...core.language.documents.untyped_json import encode_untyped, limited_patch_depth
 from ...core.language.indexes.index_values import (
     INDEX_VALUE,
     INDEX_VALUE_TYPES,
@@ -325,6 +325,9 @@ Mutation: TypeAlias = Set | Delete | Increment | Touch | Patch
 Operation: TypeAlias = Get | Mutation
 """What a batch or a branch of a transaction consists of."""
 
+ViewOperation: TypeAlias = Get | Set[Written_co] | Delete | Increment | Touch | Patch
+"""An operation of a view, whose codec encodes the value of a `Set`."""
+
 OPERATIONS = (Set, Get, Delete, Increment, Touch, Patch)
 
 MutationRequest: TypeAlias = (
@@ -429,7 +432,7 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
 def merge_text(merge: Fields | None) -> bytes:
     if isinstance(merge, Mapping):
         with limited_patch_depth():
-            return encode_patched(dict(merge))
+            return encode_untyped(dict(merge))
     if not isinstance(merge, str | bytes | None):
         raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', merge)
     return to_bytes("merge", merge or b"")

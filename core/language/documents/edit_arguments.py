@@ -16,7 +16,7 @@ from ..filters.parsing import ConditionParser, filter_text
 from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
 from .json_values import digits_of, encode_json, to_json_types
 from .lists import has_converting, joined
-from .untyped_json import encode_patched, limited_patch_depth, time_refusal
+from .untyped_json import encode_untyped, limited_patch_depth, time_refusal
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -88,7 +88,7 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if kind is EditKind.REMOVE_WHERE:
         return to_bytes(name, filter_text(operand))
     if kind in LIST_KINDS:
-        return _list_text(operand, encode_json if kind is EditKind.REMOVE else encode_patched)
+        return _list_text(operand, encode_json if kind is EditKind.REMOVE else encode_untyped)
     if isinstance(operand, str):
         return encode_json(operand)
     if kind is EditKind.ADD:

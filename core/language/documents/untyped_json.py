@@ -50,14 +50,6 @@ which converts it
         raise _located(misread, value) from None
 
 
-def encode_patched(value: object) -> bytes:
-    """Encodes what a patch stores. It may have a Decimal, because the edits of a patch compute with such strings."""
-    try:
-        return encode_json(value, _patched_form)
-    except Misread as misread:
-        raise _located(misread, value) from None
-
-
 @contextmanager
 def limited_patch_depth() -> Iterator[None]:
     """Refuses a patch that is too deep for Python to encode, as a node refuses any that is beyond the limit."""
@@ -92,13 +84,9 @@ def _value_refusal(value: object) -> Exception | None:
         )
     if isinstance(value, timedelta):
         return TypeError("a timedelta would sort and compare as text: store its total_seconds()")
-    return _secret_refusal(value) or time_refusal(value)
-
-
-def _secret_refusal(value: object) -> TypeError | None:
     if hasattr(type(value), "get_secret_value"):
         return TypeError("a secret would be stored as asterisks: store its get_secret_value(), or add a serializer")
-    return None
+    return time_refusal(value)
 
 
 def _key_refusal(value: object) -> TypeError | None:
@@ -108,36 +96,22 @@ def _key_refusal(value: object) -> TypeError | None:
     return None
 
 
-def _patch_refusal(value: object) -> Exception | None:
-    if isinstance(value, Decimal) and value.is_nan():
-        return ValueError("NaN has no form in JSON: use None for a missing value")
-    return _secret_refusal(value) or time_refusal(value)
-
-
 def _untyped_form(value: object) -> Any:
+    """Converts one level of a value that `json` does not know. It comes back with the `MISREAD_TYPES` in it."""
     if type(value) is datetime and value.tzinfo is UTC:  # the usual case
         return msgspec.to_builtins(value)
-    return _checked_form(value, _value_refusal, lambda each: _key_refusal(each) or _value_refusal(each))
-
-
-def _patched_form(value: object) -> Any:
-    return _checked_form(value, _patch_refusal, _patch_refusal)
-
-
-def _checked_form(value: object, refusal_of: Any, refusal_in_model: Any) -> Any:
-    """Converts one level of a value that `json` does not know. It comes back with the `MISREAD_TYPES` in it."""
 
     def dumped(part: Any) -> Any:
-        if refusal := refusal_of(part):
+        if refusal := _value_refusal(part):
             raise Misread(part, refusal)
         stored = dumped_model(part)
         if hasattr(part, "model_dump"):
             for each in _written_as_text(part.model_dump(mode="python", by_alias=True), stored):
-                if refusal := refusal_in_model(each):
+                if refusal := _key_refusal(each) or _value_refusal(each):
                     raise Misread(each, refusal)
         return stored
 
-    if refusal := refusal_of(value):
+    if refusal := _value_refusal(value):
         raise Misread(value, refusal)
     if isinstance(value, (*MISREAD_TYPES, bytes, bytearray, memoryview)):
         return to_json_types(value)

@@ -77,7 +77,13 @@ async def test_a_patch_stores_only_times_in_utc_and_names_that_are_meant():
             for edits in {"merge": {"t": [time]}}, {"append": {"at": [time]}}, {"maximum": {"t": time}}:
                 with pytest.raises((ValueError, InvalidRequest), match="a datetime"):
                     await view.patch("a", **edits)
-        await view.patch("a", {"price": Decimal("1.50")}, remove={"at": [NAIVE]}, maximum={"t": NOON})
+        for value, advice in (Decimal("1.50"), r"str\(value\)"), (timedelta(), "total_seconds"), ({7: 1}, "the key 7"):
+            for edits in {"merge": {"t": value}}, {"append": {"at": [value]}}, {"add_missing": {"at": [value]}}:
+                with pytest.raises(TypeError, match=advice):
+                    await view.patch("a", **edits)
+        await view.patch(
+            "a", {"price": "1.25"}, add={"price": Decimal("0.25")}, remove={"at": [NAIVE]}, maximum={"t": NOON}
+        )
         for write in (
             lambda **how: view.patch("a", {"b.c": 1}, **how),
             lambda **how: view.batch([Patch("a", '{"\\u0024set": 1}', **how)]),

@@ -21,7 +21,7 @@ from ringhold.api.client._collections.schema.loading import load_model
 from ringhold.api.client._collections.unknown_fields import remembered
 from ringhold.api.client._collections.writes.patches import ModelPatch
 from ringhold.api.client._collections.writes.writer import ModelWriter
-from ringhold.core.language.documents.untyped_json import encode_patched, encode_untyped
+from ringhold.core.language.documents.untyped_json import encode_untyped
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
 Hashed = Annotated[str, AfterValidator(lambda text: f"#{text}")]
@@ -127,12 +127,11 @@ def test_a_codec_stores_what_its_type_converts_as_it_is_given(kind, value, store
     assert Codec.json(kind).encode(value) == stored
 
 
-@pytest.mark.parametrize("encode", [encode_untyped, encode_patched])
-def test_plain_json_stores_a_secret_only_if_a_serializer_reveals_it(encode):
+def test_plain_json_stores_a_secret_only_if_a_serializer_reveals_it():
     shown = Annotated[SecretStr, PlainSerializer(SecretStr.get_secret_value, when_used="json")]
-    assert encode({"login": holding(shown)(it="key")}) == b'{"login":{"it":"key"}}'
+    assert encode_untyped({"login": holding(shown)(it="key")}) == b'{"login":{"it":"key"}}'
     with pytest.raises(TypeError, match="asterisks"):
-        encode({"login": holding(SecretStr)(it="key")})
+        encode_untyped({"login": holding(SecretStr)(it="key")})
 
 
 @pytest.mark.parametrize("is_excluded", [False, True])
