@@ -187,6 +187,8 @@ def measured(name: str, values: list[Any]) -> Any:
 class Trial:
     """One drawn model with its records. `outcomes` counts calls as right, raised or wrong."""
 
+    KEY_TYPES: tuple[type, ...] = (bytes, int, str)
+
     def __init__(self, client: AsyncClient, seed: int, *, is_computed: bool = False) -> None:
         self.dice = dice = random.Random(seed)
         self.client = client
@@ -211,14 +213,17 @@ class Trial:
             self.leaves |= {"echo" + path: each for path, each in (first.leaves or {"": first.values}).items()}
         self.model: Any = self._built()
         self.seed = seed
-        self.key_type = (bytes, int, str)[seed % 3]
-        self.records: Any = client.collection(self.model, prefix=f"{seed}/", key_type=self.key_type)
+        self.key_type = self.KEY_TYPES[seed % len(self.KEY_TYPES)]
+        self.records: Any = self._opened()
         self.stored = dict(self._drawn_records())
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
         shapes = self.shapes | {"echo": first}
         self.single = [it for it in self.leaves if not isinstance(shapes[it.split(".")[0]].values[-1], list | set)]
         self.ordered: str | None = None
         self.asked: Any = None
+
+    def _opened(self) -> Any:
+        return self.client.collection(self.model, prefix=f"{self.seed}/", key_type=self.key_type)
 
     def _built(self) -> Any:
         """The computed field `echo` has the value of the first field."""
@@ -252,7 +257,7 @@ class Trial:
     async def run(self, rounds: int) -> None:
         await self._store()
         for _ in range(rounds):
-            for call in (self.scan, self.count, self.query, self.aggregate, self.delete, self.patch_matches, self.edit):
+            for call in self._calls_without_indexes():
                 await self._judge(call)
         if await self._create_indexes():
             edits = [self.edit] if self.computed else []
@@ -264,6 +269,9 @@ class Trial:
             await self._judge(self.in_shard)
         for each in await self.client.list_indexes():
             await self.client.drop_index(each.name)
+
+    def _calls_without_indexes(self) -> list[Any]:
+        return [self.scan, self.count, self.query, self.aggregate, self.delete, self.patch_matches, self.edit]
 
     async def _store(self) -> None:
         await self.client.batch([Set(self.records.key(key), text) for key, text in self.stored.items()])
@@ -277,7 +285,7 @@ class Trial:
         fields = {"group": ["group"], "both": ["group", path], "one": [path]}
         self.model.__indexes__ = [Index(name, *each) for name, each in fields.items()]
         try:
-            self.records = self.client.collection(self.model, prefix=f"{self.seed}/", key_type=self.key_type)
+            self.records = self._opened()
             await self.records.ensure_indexes(check_records=False)
         except ModelMismatch, Conflict:
             return False
@@ -298,7 +306,7 @@ class Trial:
         except TypeError:  # Python has no answer
             return
         try:
-            found, expected = await call(wanted, keys)
+            found, expected = await call(self._spelled(wanted), keys)
         except REFUSALS:
             outcome = "raised"
             await self._store()
@@ -308,6 +316,9 @@ class Trial:
         if outcome == "wrong":
             what = f"seed {self.seed}: {call.__name__} {wanted} {self.asked} gives {found}, not {expected}"
             self.wrong.append(f"{what}\n{self.plan}\n{self.stored}")
+
+    def _spelled(self, wanted: dict[str, Any]) -> dict[str, Any]:
+        return wanted
 
     def _operators(self, operands: tuple[Any, ...]) -> dict[str, Any]:
         dice = self.dice
@@ -397,8 +408,16 @@ class Trial:
         for value in map(self.objects.get, keys):
             groups.setdefault(plain(values_of(value, by)[0]), []).extend(values_of(value, path))
         is_rounded = name in ("$sum", "$avg")
-        found = {plain(it.key): it["it"] and float(it["it"]) if is_rounded else it["it"] for it in result.groups}
-        return (found, len(result.groups)), ({key: measured(name, it) for key, it in groups.items()}, len(groups))
+        found = {
+            self._result(it.key): it["it"] and float(it["it"]) if is_rounded else self._result(it["it"])
+            for it in result.groups
+        }
+        expected = {self._result(key): measured(name, it) for key, it in groups.items()}
+        expected = {key: it if is_rounded else self._result(it) for key, it in expected.items()}
+        return (found, len(result.groups)), (expected, len(groups))
+
+    def _result(self, value: Any) -> Any:
+        return plain(value)
 
     async def _changed_by(self, call: Any, keys: list[bytes]) -> Any:
         """Also a call that raises must leave the other records alone."""

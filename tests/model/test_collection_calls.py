@@ -1,4 +1,4 @@
-"""A filter, order, measure or edit through a collection gives what Python gives on the loaded objects (P21)."""
+"""A filter, order, measure or edit through a collection or a typed view agrees with Python on the objects (P21)."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from model.cluster import client_of
 from model.collection_calls import MOMENTS, NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial, coded
+from model.view_calls import ViewTrial
 from pydantic import (
     AfterValidator,
     Base64Str,
@@ -39,12 +40,13 @@ from ringhold import ChangeRefused, DuplicateValue, Index, InvalidRequest, Model
     ],
     ids=["some", "each type", "many"],
 )
+@pytest.mark.parametrize("kind", [Trial, ViewTrial], ids=["collection", "view"])
 @virtual_time
-async def test_drawn_calls_are_right_and_few_are_refused(seeds, rounds):
+async def test_drawn_calls_are_right_and_few_are_refused(kind, seeds, rounds):
     outcomes = Counter()
     async with client_of() as client:
         for seed in seeds:
-            trial = Trial(client, seed)
+            trial = kind(client, seed)
             await trial.run(rounds)
             assert not trial.wrong, trial.wrong[0]
             outcomes += trial.outcomes

@@ -41,7 +41,7 @@ def present_names():
         elif inspect.isclass(public) and not name.startswith("Async"):
             surface[name] = member_names(name, public)
             for member in surface[name]:
-                if inspect.isfunction(method := vars(public).get(member)):
+                if inspect.isfunction(method := inspect.getattr_static(public, member, None)):
                     surface[f"{name}.{member}"] = argument_names(method)
     return surface
 

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Self, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeAlias
 
 from ringhold.core.language.indexes.sort_orders import GAP_CAUSES
 from ringhold.core.text.wording import worded
@@ -187,16 +187,27 @@ class QuerySource(ABC):
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate": ...
 
 
+class ViewSpace(Protocol):
+    """The members of a view's key space that its queries use."""
+
+    prefix: bytes
+
+    def decoded(self, record: Record) -> Record[Any, Any]: ...
+
+    def decoded_after_patch(self, record: Record) -> Record[Any, Any]: ...
+
+    def check_patches(self) -> None: ...
+
+    def check_aggregate(self, measures: "Measures", group_by: str | Sequence[str]) -> None: ...
+
+
 class StoredSource(QuerySource):
     """The source for stored records, whose filter the nodes evaluate alone.
 
     Its actions send the `criteria` as the application gave them, so they never scan without `allow_scan`.
     """
 
-    _key_prefix = b""
-    _decoded: Callable[[Record], Record[Any]] | None = None
-    _check_aggregate: Callable[..., None] | None = None
-    _check_merge: Callable[[object], None] | None = None
+    _space: ViewSpace | None = None
 
     def __init__(
         self,
@@ -227,20 +238,10 @@ class StoredSource(QuerySource):
         super().assume_indexes(ids)
         self._criteria.assumed_indexes[:] = ids
 
-    def for_view(
-        self,
-        key_prefix: bytes,
-        decoded: Callable[[Record], Record[Any]],
-        *,
-        check_aggregate: Callable[..., None],
-        check_merge: Callable[[object], None],
-    ) -> Self:
-        """Makes an unread source report keys without `key_prefix`, and records as `decoded` returns them."""
-        self._key_prefix = key_prefix
-        self._decoded = decoded
-        self._check_aggregate = check_aggregate
-        self._check_merge = check_merge
-        self.convert = lambda match: decoded(match.record)
+    def for_view(self, space: ViewSpace) -> Self:
+        """Makes an unread source decode its records with a view's key space, and refuse what that refuses."""
+        self._space = space
+        self.convert = lambda match: space.decoded(match.record)
         return self
 
     def delete(self) -> int:
@@ -257,15 +258,15 @@ class StoredSource(QuerySource):
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
         from .match_patches import patch_matches
 
-        if self._check_merge is not None:
-            self._check_merge(changes)
-        given = self._with_selection(options)
-        given["prefix"] = self._criteria.prefix.removeprefix(self._key_prefix)
-        return patch_matches(self._client, self._criteria.filter, changes, given, self._key_prefix)
+        key_prefix = b"" if self._space is None else self._space.prefix
+        if self._space is not None:
+            self._space.check_patches()
+        given: Any = {**self._with_selection(options), "prefix": self._criteria.prefix.removeprefix(key_prefix)}
+        return patch_matches(self._client, self._criteria.filter, changes, given, key_prefix)
 
     def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
-        if self._check_merge is not None:
-            self._check_merge(changes)
+        if self._space is not None:
+            self._space.check_patches()
         order_by = self.request.order_by
         request = PatchFirstRequest(criteria=self._criteria, order_by=order_by, skip_locked=options["skip_locked"])
         edits = {
@@ -281,17 +282,11 @@ class StoredSource(QuerySource):
         self.diagnostics.relay(warnings, warn_after_write)
         if record is None:
             self.diagnostics.after_result(record)
-        if record is None or self._decoded is None:
-            return record
-        try:
-            return self._decoded(record)
-        except ValueError as error:
-            error.add_note(f"the patch has been applied, with version {record.version}")
-            raise
+        return record if record is None or self._space is None else self._space.decoded_after_patch(record)
 
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
-        if self._check_aggregate is not None:
-            self._check_aggregate(measures, options.get("group_by", ()))
+        if self._space is not None:
+            self._space.check_aggregate(measures, options.get("group_by", ()))
         wanted = self._criteria.filter or None
         return self._client.aggregate(measures, filter=wanted, **self._with_selection(options))
 

@@ -39,7 +39,7 @@ from .._core.outside_calls import FunctionRun, SelfConflicts, current_run, note_
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
-from .._core.value_codecs import Codec, Decoded
+from .._core.value_codecs import Decoded
 from .._transport.channels import now_s
 from ..operations import (
     AnyKey,
@@ -55,12 +55,12 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Key, Record
+from .key_spaces import KeySpace
 from .sender import sender_of
 from .transact import Transaction
-from .transaction_queries import TransactionQuery, TransactionSelection
+from .transaction_queries import TransactionQuery
 
 if TYPE_CHECKING:
-    from .._collections.unknown_fields import GivenObject
     from .client import Client
 
 Result = TypeVar("Result")
@@ -70,42 +70,9 @@ OtherKey = TypeVar("OtherKey")
 KEYS_SHOWN_MAX = 4
 
 
-class KeySpace(Protocol[Decoded, Key]):
-    """A view or a collection."""
-
-    codec: Codec[Decoded]
-
+class ViewOrCollection(Protocol[Decoded, Key]):
     @property
-    def client(self) -> "Client": ...
-
-    def key(self, key: Any) -> bytes: ...
-
-    def decoded(self, record: Record) -> Record[Decoded, Key]: ...
-
-    def _remembered(
-        self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()
-    ) -> "list[GivenObject]": ...
-
-    def _encoded(
-        self, whole_key: bytes, value: Decoded, stored: bytes | None, given: "Sequence[GivenObject]" = ()
-    ) -> bytes: ...
-
-    def _before_write(self, whole_key: bytes) -> None: ...
-
-    def _patched(self, record: Record, changes: Any, edits: Any, given: "Sequence[GivenObject]") -> bytes: ...
-
-    def _upserted(self, whole_key: bytes, changes: Any, edits: Any) -> bytes: ...
-
-    def _transaction_selection(
-        self,
-        filter: Filter | None,
-        order_by: OrderBy | None,
-        prefix: Text,
-        hash_tag: Text | None,
-        allow_scan: bool,
-        timeout: Any,
-        /,
-    ) -> TransactionSelection: ...
+    def _space(self) -> KeySpace[Decoded, Key]: ...
 
 
 class TransactionScope(Generic[Decoded, Key]):
@@ -121,14 +88,14 @@ class TransactionScope(Generic[Decoded, Key]):
         self._reads = reads
         self._timeout = timeout
 
-    def of(self, records: KeySpace[Other, OtherKey]) -> "TransactionScope[Other, OtherKey]":
+    def of(self, records: ViewOrCollection[Other, OtherKey]) -> "TransactionScope[Other, OtherKey]":
         """Returns a scope for another view or collection of the same client, within the same transaction."""
         self._reads.check_open()
         if not hasattr(records, "codec"):
             raise wrong_type("records", "a view or a collection", records)
-        if records.client is not self._space.client:
+        if records._space.client is not self._space.client:
             raise ValueError("the view or collection belongs to another client, not to the transaction's")
-        return TransactionScope(space=records, reads=self._reads, timeout=self._timeout)
+        return TransactionScope(space=records._space, reads=self._reads, timeout=self._timeout)
 
     @overload
     def get(self, key: AnyKey) -> Record[Decoded, Key]: ...
@@ -159,7 +126,7 @@ class TransactionScope(Generic[Decoded, Key]):
     def _handed_out(self, decode: Callable[[Record], Record[Decoded, Key]], record: Record) -> Record[Decoded, Key]:
         """Decodes a record for the function, and remembers the objects in it for a later `set`."""
         decoded = decode(record)
-        if given := self._space._remembered(record.value, decoded.value):
+        if given := self._space.remembered(record.value, decoded.value):
             self._reads.note_given(record.key, given, self._space.codec)
         return decoded
 
@@ -184,7 +151,8 @@ class TransactionScope(Generic[Decoded, Key]):
         they raise InvalidRequest.
         """
         may_scan = check_bool("allow_scan", allow_scan) or filter in (None, {}, "{}")
-        selection = self._space._transaction_selection(filter, order_by, prefix, hash_tag, may_scan, self._timeout)
+        options = {"order_by": order_by, "prefix": prefix, "hash_tag": hash_tag, "allow_scan": may_scan}
+        selection = self._space.transaction_selection(filter, {**options, "timeout": self._timeout})
         return TransactionQuery(
             sender=sender_of(self._space.client),
             selection=replace(selection, converter=lambda: partial(self._handed_out, selection.converter())),
@@ -235,15 +203,15 @@ class TransactionScope(Generic[Decoded, Key]):
         with self._reads.lock_of(whole_key):
             given = self._reads.given_for_write(whole_key, self._space.codec)
             if (stored := self._reads.known_value(whole_key)) is None and given:
-                stored = self._space._encoded(whole_key, value, None)  # which the objects of other records add to
+                stored = self._space.encoded(whole_key, value, None)  # which the objects of other records add to
                 self._note_created(value, given)
-            encoded = self._space._encoded(whole_key, value, stored, given)
+            encoded = self._space.encoded(whole_key, value, stored, given)
             entries = {} if indexes is None else indexes
             write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
             sender_of(self._space.client).core.check_sizes(write)
-            self._reads.write(whole_key, write, self._space._before_write)
+            self._reads.write(whole_key, write, self._space.before_write)
             if given:  # the function may go on editing the value, and set it again
-                self._reads.given[whole_key] = self._space._remembered(encoded, value, given)
+                self._reads.given[whole_key] = self._space.remembered(encoded, value, given)
 
     def delete(self, key: AnyKey, **unsupported: Never) -> None:
         """Deletes `key` on commit, if it exists."""
@@ -255,7 +223,7 @@ class TransactionScope(Generic[Decoded, Key]):
             if self._reads.moved:
                 self._reads.moved.note_deleted(whole_key)
 
-    def _note_created(self, value: Decoded, given: "Sequence[GivenObject]") -> None:
+    def _note_created(self, value: Decoded, given: Sequence[Any]) -> None:
         if self._reads.moved:
             self._reads.moved.note_created(value, given[0].history, self._space.codec)
 
@@ -282,18 +250,19 @@ class TransactionScope(Generic[Decoded, Key]):
         with self._reads.lock_of(whole_key):
             given = self._reads.given_for_write(whole_key, self._space.codec)
             if upsert and self._reads.record(whole_key) is None:
-                write = Set(whole_key, self._space._upserted(whole_key, changes, edits), ttl=ttl)
+                write = Set(whole_key, self._space.upserted(whole_key, changes, edits), ttl=ttl)
                 if given:
                     self._note_created(self._space.codec.decode(write.value), given)
             else:
                 record = self._existing(whole_key)
-                value = self._space._patched(record, changes, edits, given)
+                value = self._space.patched(record, changes, edits, given)
                 write = Set(whole_key, value, record.indexes, ttl=None if keep_ttl else ttl, keep_ttl=keep_ttl)
-            self._reads.write(whole_key, write, self._space._before_write)
+            self._reads.write(whole_key, write, self._space.before_write)
 
     def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, adds `by` on commit like `Client.increment`, and returns the sum."""
         whole_key = self._space.key(key)
+        self._space.check_numbers()
         Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
         self._fetch([key])
         with self._reads.lock_of(whole_key):

@@ -1,6 +1,7 @@
 """The object mapper: collections, which store an application's model classes as JSON records.
 
 The client loads it only for `collection()` and `Codec.json(Model)`. Only _async/ and _blocking/ do I/O.
+It serves both through the key spaces in _async/model_spaces.py and _async/view_spaces.py.
 
 A model *shows* a value in a loaded object, which may differ from what is *stored*, for example because of a default, an
 alias or a validator. Filters mean what is shown, but the nodes see only what is stored. So the client *widens* a filter

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Hashable
 
+from ...errors import InvalidRequest, Reason, format_key
 from .index_names import AcceptedNames
 
 SUBJECTS_MAX = 256
@@ -20,6 +21,7 @@ class CheckHistory:
         self.passed: set[Hashable] = set()
         """The subjects whose check before a bulk write has passed. Such a check is never skipped for a limit."""
         self.index_names = AcceptedNames()
+        self._models_of_views: dict[bytes, set[tuple[str, bool]]] = {}
 
     def claim(self, check: str, subject: Hashable, scope: Hashable) -> bool:
         """Returns whether the caller is the first to ask, and is within the limits."""
@@ -31,6 +33,24 @@ class CheckHistory:
             return False
         scopes.add(scope)
         return True
+
+    def claim_view(self, prefix: bytes, model: type, *, has_all_keys: bool) -> None:
+        """Refuses the collections of two models in one view, if one has all keys of that view by default.
+
+        A model counts by its name, because a notebook defines its classes again.
+        """
+        name = f"{model.__module__}.{model.__qualname__}"
+        if prefix not in self._models_of_views and len(self._models_of_views) >= SUBJECTS_MAX:
+            self._models_of_views.pop(next(iter(self._models_of_views.copy())), None)  # other threads may add some
+        models = self._models_of_views.setdefault(prefix, set())
+        for other, other_has_all_keys in tuple(models):
+            if other != name and (has_all_keys or other_has_all_keys):
+                raise InvalidRequest(
+                    Reason.ARGUMENT_INVALID,
+                    f"the collections of {other} and {name} would share keys under {format_key(prefix)}, and overwrite "
+                    'each other: give each a prefix, such as "user/". If both are for the same records, pass prefix=""',
+                )
+        models.add((name, has_all_keys))
 
     def release(self, check: str, subject: Hashable) -> None:
         self._scopes[check].pop(subject, None)

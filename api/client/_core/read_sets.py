@@ -58,7 +58,7 @@ class ReadSet:
         self.read: dict[bytes, Record | None] = {}
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
         self.before_commit: dict[bytes, Callable[[bytes], Any]] = {}
-        """For each key, the `_before_write` of the view or collection through which the run has stored it."""
+        """For each key, the `before_write` of the view or collection through which the run has stored it."""
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """The key of each asyncio call of `patch` and `increment`, which enters `writes` only when it finishes."""
         self.given: dict[bytes, list[GivenObject]] = {}

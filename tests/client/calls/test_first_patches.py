@@ -11,8 +11,9 @@ from client.queries.test_query_objects import OPEN, Task, everywhere, rank_of, t
 from model.cluster import client_of
 from support.virtual_time import virtual_time
 
-from ringhold import AsyncCollection, Index, InvalidRequest, ModelMismatch, Set
+from ringhold import Index, InvalidRequest, ModelMismatch, Set
 from ringhold.api.client._collections._async.collection_queries import AsyncModelSource
+from ringhold.api.client._collections._async.model_spaces import AsyncModelSpace
 
 pytestmark = pytest.mark.long
 
@@ -142,13 +143,13 @@ async def test_a_collection_leaves_a_record_that_changes_after_it_was_read():
         tasks = client.collection(Task, prefix="t/")
         await tasks.ensure_indexes()
         await tasks.batch([Set(str(rank), Task(rank)) for rank in range(2)])
-        store = tasks._store_patched
+        store = tasks._space.store_patched
 
         async def overtaken(*arguments, **options):
             await tasks.patch("0", {"rank": 5})
             return await store(*arguments, **options)
 
-        tasks._store_patched = overtaken
+        tasks._space.store_patched = overtaken
         assert (await tasks.query(OPEN, order_by="rank").patch_first(TAKEN)).key == b"1"
 
 
@@ -158,8 +159,8 @@ async def test_the_workers_of_a_collection_take_turns_instead_of_writing_in_vain
         tasks, writes = client.collection(Task, prefix="t/"), []
         await tasks.ensure_indexes()
         await tasks.batch([Set(str(rank), Task(rank)) for rank in range(40)])
-        store = tasks._store_patched
-        tasks._store_patched = lambda *arguments, **options: (writes.append(1), store(*arguments, **options))[1]
+        store = tasks._space.store_patched
+        tasks._space.store_patched = lambda *arguments, **options: (writes.append(1), store(*arguments, **options))[1]
 
         async def work():
             count = 0
@@ -191,7 +192,7 @@ async def test_the_reservation_of_a_failed_worker_hides_no_job(monkeypatch):
     async with tasks_through("collection") as query:
         waiting = query(OPEN, order_by="rank")
         with monkeypatch.context() as broken:
-            broken.setattr(AsyncCollection, "_store_patched", lambda *_, **__: 1 / 0)
+            broken.setattr(AsyncModelSpace, "store_patched", lambda *_, **__: 1 / 0)
             with pytest.raises(ZeroDivisionError):
                 await waiting.patch_first(TAKEN, skip_locked=True)
         assert [rank_of(await waiting.patch_first(TAKEN, skip_locked=True)) for _ in range(5)] == [2, 3, 4, 5, 1]

@@ -188,7 +188,7 @@ async def test_no_depth_raises_a_recursion_error(depth, wrap):
             (view.with_codec("msgpack"), dict),
             (view.with_codec(Codec.json(Plain)), Plain),
             (view.collection(Plain), Plain),
-            (view.collection(Validated), Validated),
+            (view.collection(Validated, prefix=""), Validated),
         ]
         for space, kind in spaces:
 

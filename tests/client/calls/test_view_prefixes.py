@@ -51,6 +51,25 @@ async def test_records_under_a_prefix_without_a_separator_stay_usable():
         assert await orders.delete_range(prefix="") == 1
 
 
+@dataclass
+class Cart:
+    items: list[str]
+
+
+@virtual_time
+async def test_the_collections_of_two_models_share_the_keys_of_a_view_only_if_asked():
+    async with client_of(1) as client:
+        for tenant, (first, second) in enumerate([(None, None), (None, "cart/"), ("order/", None)]):
+            client.namespace(f"{tenant}/").collection(Order, prefix=first)
+            with pytest.raises(InvalidRequest, match="would share keys"):
+                client.namespace(f"{tenant}/").collection(Cart, prefix=second)
+        for tenant, (first, second) in enumerate([(None, ""), ("", None), ("order/", "cart/")], 3):
+            view = client.namespace(f"{tenant}/")
+            for model, prefix in 2 * [(Order, first), (Cart, second)]:
+                assert view.collection(model, prefix=prefix).prefix == view.key(prefix or "")
+        assert client.collection(Cart, prefix="0/").prefix == b"0/"
+
+
 @virtual_time
 async def test_the_scan_of_a_view_returns_only_keys_if_asked():
     async with client_of() as client:

@@ -104,7 +104,7 @@ def test_only_the_name_that_is_read_counts():
 
     assert load_model(Aliased, json_of('{"amount": #}')).amount == EXACT
     assert load_model(Aliased, json_of('{"Amount": #, "rate": NaN}')).amount == EXACT
-    assert Codec.json(Aliased).decode(json_of('{"amount": #}')).model_extra == {"amount": ROUNDED}
+    assert Codec.json(Aliased).decode(json_of('{"Amount": 1, "amount": #}')).model_extra == {"amount": ROUNDED}
 
 
 @pytest.mark.parametrize("stored", ['{"amount": #', '{"amount": [#]}', "[#]", "#", '{"amount": #} x'])

@@ -1,21 +1,38 @@
-"""A view with `Codec.json(Model)` compares decimals and times by value, or refuses."""
+"""A view with `Codec.json(Model)` follows the rules of a collection, and other codecs use no fields."""
 
-from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta, timezone
+import json
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from functools import partial
+from typing import TYPE_CHECKING, TypedDict
+from uuid import UUID
 
 import pytest
 from model.cluster import client_of
-from pydantic import create_model
+from pydantic import BaseModel, Field, create_model
 from support.virtual_time import virtual_time
 
-from ringhold import Codec, ModelMismatch
-from ringhold.api.client._collections.queries.typed_fields import converted_filter, converted_order
+from ringhold import (
+    Codec,
+    CompareField,
+    CompareNumber,
+    ConditionNotMet,
+    Get,
+    Increment,
+    InvalidRequest,
+    KeyNotFound,
+    ModelMismatch,
+    Patch,
+    Set,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 PRICES = [Decimal("9.50"), Decimal("19.90"), Decimal(100)]
 TIMES = [(NOON - timedelta(hours=1)).astimezone(timezone(timedelta(hours=2))), NOON, NOON + timedelta(milliseconds=5)]
-TEN = {"$numberDecimal": "10"}
 
 
 @dataclass
@@ -26,81 +43,298 @@ class Sale:
     name: str = ""
 
 
+class Address(BaseModel):
+    city: str = Field(alias="cityName")
+    zip: str = ""
+
+
+class User(BaseModel):
+    name: str
+    age: int = 0
+    plan: str | None = "trial"
+    is_active: bool = Field(True, alias="isActive")
+    homes: list[Address] = []
+    address: Address | None = None
+    hits: dict[str, int] = {}
+
+
 @dataclass
-class Day:
-    sales: list[Sale]
+class Wallet:
+    balance: Decimal
+    state: str = "open"
+    since: date | None = None
+    tags: list[str] = field(default_factory=list)
+
+
+def view_of(client, model):
+    return client.namespace("v/").with_codec(Codec.json(model))
 
 
 async def keys_of(results):
     return b"".join([each.key async for each in results])
 
 
+async def keys_in_transaction(wanted, txn, **options):
+    return await keys_of(txn.query(wanted, allow_scan=True, **options))
+
+
 @pytest.mark.long
-@pytest.mark.parametrize("model", [Sale, create_model("Sale", price=Decimal, at=datetime)], ids=["plain", "pydantic"])
+@pytest.mark.parametrize(
+    "model", [Sale, create_model("Sale", price=Decimal, at=datetime, name=(str, ""))], ids=["plain", "pydantic"]
+)
 @virtual_time
 async def test_orders_filters_and_extremes_follow_the_values(model):
     async with client_of() as client:
         sales = client.namespace("sale/").with_codec(Codec.json(model))
         await sales.set_many({str(n): model(price=PRICES[n], at=TIMES[n]) for n in range(3)})
-        for field in ("price", "at"):
-            assert await keys_of(sales.query(order_by=field)) == b"012"
-            assert await keys_of(sales.query(order_by={field: -1})) == b"210"
+        for name in ("price", "at"):
+            assert await keys_of(sales.query(order_by=name)) == b"012"
+            assert await keys_of(sales.query(order_by={name: -1})) == b"210"
         assert await sales.transaction(lambda txn: keys_of(txn.query(order_by="price", allow_scan=True))) == b"012"
         for wanted in ({"price": {"$gt": 10}}, '{"price": {"$gte": "19.9"}}', {"at": {"$gte": "2026-01-01T12:00:00Z"}}):
             assert await keys_of(sales.scan(filter=wanted)) == b"12"
             assert await sales.query(wanted, allow_scan=True).count() == 2
             assert await sales.patch_matches(wanted, {"name": "a"}, allow_scan=True) == 2
             assert (await sales.aggregate({}, filter=wanted, allow_scan=True)).total.count == 2
-        for call in (
-            lambda: sales.aggregate({"it": {"$max": "price"}}, allow_scan=True),
-            lambda: sales.query(allow_scan=True).aggregate({}, group_by="price"),
-            lambda: sales.create_index("by_price", fields=["price"]),
-        ):
-            with pytest.raises(ModelMismatch, match="write 'price:number'"):
-                await call()
+        assert (await sales.aggregate({"it": {"$max": "price"}}, allow_scan=True))["it"] == 100
+        assert [
+            each.key for each in (await sales.query(allow_scan=True).aggregate({}, group_by="price")).groups
+        ] == PRICES
+        assert (await sales.create_index("by_price", fields=["price"])).fields == ("price:number",)
         by_day = await sales.aggregate({"it": {"$max": "price:number"}}, group_by="at:day", allow_scan=True)
         assert by_day["it"] == 100
         await sales.create_index("by_price", fields=["price:number"])
         assert await sales.query({"price": {"$not": {"$gt": 10}, "$gt": 0}}).delete() == 1
 
 
+@virtual_time
+async def test_a_time_without_a_zone_and_a_duration_are_compared_rightly_or_refused():
+    async with client_of(1) as client:
+        sales = view_of(client, Sale)
+        await sales.set_many({str(n): Sale(PRICES[0], NOON.replace(hour=11 + n, tzinfo=None)) for n in range(3)})
+        assert (
+            await keys_of(sales.scan(filter={"at": {"$gte": {"$date": "2026-01-01T12:00", "$zone": "UTC"}}})) == b"12"
+        )
+        assert await keys_of(sales.query(order_by="-at:datetime:zone=UTC")) == b"210"
+        assert await sales.count(filter={"took": {"$lt": "PT9S"}}) == 3
+        with pytest.raises(ModelMismatch, match="without a zone"):
+            await sales.delete_range(prefix="", filter={"at": {"$not": {"$gte": "2026-01-01T12:00:00Z"}}})
+        with pytest.raises(ModelMismatch, match="order of its values"):
+            sales.query(order_by="took")
+
+
 @pytest.mark.long
 @virtual_time
-async def test_a_string_with_an_offset_also_finds_stored_times_without_one():
-    async with client_of() as client:
-        sales = client.namespace("sale/").with_codec(Codec.json(Sale))
-        await sales.set_many({str(n): Sale(PRICES[0], NOON.replace(hour=11 + n, tzinfo=None)) for n in range(3)})
-        for offset in ("Z", ".000Z", "+02:00", "-0530", "+01"):
-            later = {"$gte": f"2026-01-01T12:00:00{offset}"}
-            assert await keys_of(sales.scan(filter={"at": later})) == b"12"
-            assert await keys_of(sales.scan(filter={"at": {"$not": later}})) == b"0"
-        assert await keys_of(sales.scan(filter={"at": {"$gte": "2026-01-01"}})) == b"012"
-        await sales.set_many({str(n): Sale(PRICES[0], TIMES[n]) for n in range(3)})
-        await sales.create_index("by_time", fields=["at:datetime"])
-        assert await keys_of(sales.query({"at": {"$gte": "2026-01-01T14:00:00+02:00"}}, order_by="at")) == b"12"
+async def test_a_filter_sees_defaults_under_either_name_and_within_a_prefix_or_a_tag():
+    async with client_of(1) as client:
+        users = view_of(client, User)
+        await users.set("{b}/1", User(name="bob", isActive=False, homes=[Address(cityName="Ulm")]), {"team": "x"})
+        for key in ("v/{a}/1", "v/{b}/2", "w/1"):
+            await client.set(key, '{"name": "ann"}', {"team": "x"})
+        for wanted in (
+            {"isActive": True},
+            {"is_active": True},
+            '{"homes": {"$not": {"$elemMatch": {"cityName": "Ulm"}}}}',
+        ):
+            assert await keys_of(users.scan(filter=wanted)) == b"{a}/1{b}/2"
+            assert await keys_of(users.find("team", "x", filter=wanted)) == b"{a}/1{b}/2"
+            assert await users.count_matches("team", "x", filter=wanted) == 2
+            assert await users.count_by_value("team", filter=wanted) == [("x", 2)]
+            assert await users.delete_matches("team", "x", filter=wanted, dry_run=True) == 2
+            for part in ({"prefix": "{b}"}, {"hash_tag": "b"}):
+                query = users.query(wanted, allow_scan=True, **part)
+                assert (await keys_of(query), await query.count()) == (b"{b}/2", 1)
+                assert (await query.aggregate({"n": {"$count": "plan"}}))["n"] == 1
+                assert await query.patch({"age": 1}, dry_run=True) == 1
+                assert await users.patch_matches(wanted, {"age": 1}, allow_scan=True, **part) == 1
+                assert await users.transaction(partial(keys_in_transaction, wanted, **part)) == b"{b}/2"
+        assert await users.query({"isActive": True}, hash_tag="a", allow_scan=True).delete() == 1
+        assert await users.delete_matches("team", "x", filter={"isActive": True}) == 1
+        assert await keys_of(client.scan()) == b"v/{b}/1w/1"
+        with pytest.raises(ModelMismatch, match="did you mean 'plan'"):
+            await users.delete_range(prefix="", filter={"plam": {"$ne": "gold"}})
+        with pytest.raises(InvalidRequest, match="whole_cluster"):
+            await client.with_codec(users.codec).delete_range(prefix="", filter={"isActive": True})
+        for project in (partial(users.query, {}), partial(users.find, "team", "x")):
+            with pytest.raises(InvalidRequest, match="defaults in place"):
+                project(fields=["name"])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
-    ("kind", "given", "expected"),
-    [
-        (Sale, {"$or": [{"price": {"$in": [10, None]}}]}, {"$or": [{"price": {"$in": [TEN, None]}}]}),
-        (Day, {"sales": {"$elemMatch": {"price": 10}}}, {"sales": {"$elemMatch": {"price": TEN}}}),
-        (Day, {"sales.0.price": {"$lt": "10"}}, {"sales.0.price": {"$lt": TEN}}),
-        (dict[str, Decimal], {"any": 10}, {"any": TEN}),
-        (Sale | None, {"price": 10}, {"price": TEN}),
-        (Sale, {"name": {"$gt": "10"}, "unknown": 10, "price": {"$exists": True}}, None),
-        (dict, {"price": {"$gt": 10}}, None),
-        (list[int], {"price": 10}, None),
-    ],
+    ("name", "value", "old"),
+    [("age", 7, '"age": "7"'), ("plan", "trial", '"age": 1'), ("isActive", False, '"is_active": false')],
 )
-def test_a_filter_gets_conversions_only_where_the_type_implies_them(kind, given, expected):
-    assert converted_filter(kind, given) == (expected or given)
+@virtual_time
+async def test_an_index_without_the_models_defaults_serves_unless_it_would_miss_a_record(name, value, old):
+    async with client_of(1) as client:
+        users = view_of(client, User)
+        await users.set("1", User(name="ann", age=7, isActive=False))
+        await client.set("v/2", f'{{"name": "bob", {old}}}')
+        await client.create_index("it", prefix="v/", fields=[name, "name"])
+        assert (await users.create_index("it", fields=[name, "name"])).fields == (name, "name")
+        query = partial(users.query, {name: value}, order_by="name")
+        with pytest.raises(InvalidRequest, match="rebuild_index"):
+            await keys_of(query())
+        assert await keys_of(query(allow_scan=True)) == b"12"
+        await users.set("2", (await users.get("2")).value)
+        assert await users.transaction(lambda txn: keys_of(txn.query({name: value}))) == b"12"
+        explained = await query().explain()
+        assert (await keys_of(query()), explained.index, bool(explained.sorted_by)) == (b"12", "it", False)
+        await users.rebuild_index("it", fields=[name, "name"])
+        await client.set("v/3", f'{{"name": "cat", {old}}}')
+        assert await keys_of(query()) == b"123"
 
 
-def test_an_order_keeps_its_own_conversion_and_has_none_for_a_duration():
-    given = ["-price", "at:datetime:zone=UTC", "name", "unknown"]
-    assert converted_order(Sale, given) == ["-price:number", *given[1:]]
-    with pytest.raises(ModelMismatch, match="order of its values"):
-        converted_order(Sale, "took")
-    with pytest.raises(ModelMismatch, match="order of its values"):
-        converted_filter(Sale, {"took": {"$gt": "PT9S"}})
+class Visit(BaseModel):
+    guest: UUID
+    day: date
+    nights: int
+    state: str = "open"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_plain_indexes_serve_the_queries_that_they_serve_without_a_model():
+    async with client_of(1) as client:
+        visits = view_of(client, Visit)
+        await visits.set_many({str(n): Visit(guest=UUID(int=n), day=date(2026, 1, n), nights=n) for n in (1, 2)})
+        for name in Visit.model_fields:
+            await client.create_index(name, prefix="v/", fields=[name])
+        for wanted, expected in (
+            ({"guest": str(UUID(int=1))}, b"1"),
+            ({"day": {"$gt": "2026-01-01"}}, b"2"),
+            ({"$or": [{"nights": 5}, {"state": "open"}]}, b"12"),
+            ({"nights": {"$ne": None}}, b"12"),
+        ):
+            assert await keys_of(visits.query(wanted, order_by="nights")) == expected
+        assert repr((await visits.aggregate({"it": {"$max": "nights"}}, allow_scan=True))["it"]) == "2"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_patch_merges_as_json_and_loads_as_asked():
+    async with client_of(1) as client:
+        users = view_of(client, User)
+        stored = {"name": "ann", "address": {"cityName": "Ulm", "zip": "1", "floor": 2}, "hits": {"a": 1, "b.c": 2}}
+        await client.set("v/1", json.dumps(stored))
+        await users.patch("1", {"plan": None, "is_active": False, "address": {"cityName": "Oslo"}, "hits": {"a": None}})
+        await users.patch("1", '{"hits": {"d": 3}, "address": {}}', add={"age": 2}, if_present=True)
+        address = Address(cityName="Oslo", zip="1")
+        expected = User(name="ann", age=2, plan=None, isActive=False, address=address, hits={"b.c": 2, "d": 3})
+        assert (await users.get("1")).value == expected
+        assert json.loads((before := await client.get("v/1")).value)["address"]["floor"] == 2
+        everything = users.query({}, allow_scan=True)
+        for wrong in ({"name": ["ann"]}, {"name": None}, {"nmae": "a"}, {"hits": {"a": "x"}}):
+            for patch in (
+                partial(users.patch, "1"),
+                everything.patch_first,
+                partial(users.patch, "1", request_id=b"once" * 4),
+                lambda merge: users.transaction(lambda txn: txn.patch("1", merge)),
+            ):
+                with pytest.raises(ModelMismatch):
+                    await patch(wrong)
+        failed, read = await users.batch([Patch("1", {"name": None}), Get("1")], raise_on_error=False)
+        assert (failed.reason, read.value) == ("PATCH_INVALID", expected)
+        with pytest.raises(ModelMismatch, match="only the client can check"):
+            users.transact().then(Patch("1", {"isActive": True}))
+        with pytest.raises(InvalidRequest, match="nested field"):
+            await users.patch("1", {"address.zip": "2"})
+        for key, condition in (("1", "if_absent"), ("2", "if_present")):
+            with pytest.raises(ConditionNotMet):
+                await users.patch(key, {"name": "a", "plan": None}, upsert=True, **{condition: True})
+        with pytest.raises(KeyNotFound):
+            await users.patch("2", {"plan": None})
+        assert (await client.get("v/1")).version == before.version
+        created = await users.patch("2", {"name": "bob", "hits": {"a": 1, "b": None}}, upsert=True, return_record=True)
+        assert created.value == User(name="bob", hits={"a": 1})
+        await users.batch([Set("3", User(name="a")), Patch("3", {"plan": None}), Patch("3", add={"age": 1})])
+        assert (await users.get("3")).value == User(name="a", plan=None, age=1)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_operations_that_the_cluster_executes_alone_are_right_or_refused():
+    async with client_of(1) as client:
+        wallets = view_of(client, Wallet)
+        await wallets.set("1", Wallet(Decimal(50)))
+        await client.set("v/old", '{"balance": "50"}')
+        await client.set("v/stock", '{"left": 1}')
+        for _ in range(2):
+            await wallets.patch("1", add={"balance": "0.5"}, request_id=b"once" * 4)
+        await wallets.batch([Patch("1", {"since": "2026-01-31"}, append={"tags": ["a"]})])
+        await wallets.batch([Patch("2", {"balance": 3}, upsert=True, ttl=60)])
+        assert ((created := await wallets.get("2")).value, created.ttl_s > 0) == (Wallet(Decimal(3)), True)
+        with pytest.raises(ModelMismatch, match="balance"):
+            await wallets.batch([Patch("3", {"state": "new"}, upsert=True)])
+        enough, in_stock = CompareField("1", "balance", ">=", 20), CompareField("stock", "left", ">", 0)
+        purchase = wallets.transact().when(enough, in_stock, CompareField("1", "state", "==", "open"))
+        done = await purchase.then(
+            Patch("1", add={"balance": -20}), Patch("stock", add={"left": -1}), Get("1")
+        ).commit()
+        assert done.results[-1].value == Wallet(Decimal("30.5"), since=date(2026, 1, 31), tags=["a"])
+        assert (await client.get("v/stock")).value == b'{"left":0}'
+        with pytest.raises(ModelMismatch, match="as with a default"):
+            await wallets.transact().when(CompareField("old", "state", "==", "open")).then(Get("old")).commit()
+        groups = (await wallets.aggregate({}, filter={"tags": "a"}, group_by="since", allow_scan=True)).groups
+        assert [each.key for each in groups] == ["2026-01-31"]
+
+
+class Note(TypedDict):
+    stars: int
+
+
+@virtual_time
+async def test_another_type_has_fields_only_if_it_loads_as_it_is_stored():
+    async with client_of(1) as client:
+        await client.set("v/1", '{"stars": 5, "balance": "1"}')
+        for kind in (Note, dict):
+            assert await view_of(client, kind).count(filter={"stars": 5}) == 1
+        assert await view_of(client, Wallet | None).count(filter={"state": "open"}) == 1
+        assert await view_of(client, dict).patch("1", {"stars": 4})
+        with pytest.raises(ModelMismatch, match="use update"):
+            await view_of(client, Note).patch("1", {"stars": "many"})
+        with pytest.raises(ModelMismatch, match="one model"):
+            await view_of(client, dict[str, Decimal]).count(filter={"balance": 1})
+
+
+@pytest.mark.parametrize("codec", ["msgpack", Codec(lambda it: repr(it).encode(), lambda it: it.decode())])
+@virtual_time
+async def test_a_codec_that_the_nodes_cannot_read_refuses_every_use_of_fields(codec):
+    async with client_of(1) as client:
+        view = client.namespace("v/").with_codec(codec)
+        await view.batch([Set("1", {"n": 1}, {"team": "x"})])
+        assert await keys_of(view.find("team", "x")) == await keys_of(view.query({})) == b"1"
+        assert (await view.aggregate({"n": {"$count": {}}}, allow_scan=True))["n"] == 1
+        everything = view.query({}, allow_scan=True)
+        for call in (
+            lambda: view.create_index("by_n", fields=["n"], unique=True),
+            lambda: view.query(order_by="n"),
+            lambda: view.query(fields=["n"]),
+            lambda: view.count(filter={"n": 1}),
+            lambda: view.delete_matches("team", "x", filter={"n": {"$ne": 1}}),
+            lambda: view.aggregate({"n": {"$sum": "n"}}, allow_scan=True, skip_invalid=True),
+            lambda: everything.aggregate({}, group_by="n"),
+            lambda: everything.patch({"n": 2}),
+            lambda: everything.patch_first({"n": 2}),
+            lambda: view.patch("2", {"n": 2}, upsert=True),
+            lambda: view.increment("2"),
+            lambda: view.batch([Increment("2")]),
+            lambda: view.transact().when(CompareField("1", "n", "==", 1)),
+            lambda: view.transact().when(CompareNumber("1", "==", 1)),
+            lambda: view.transaction(lambda txn: txn.increment("2")),
+            lambda: view.transaction(lambda txn: keys_of(txn.query(order_by="n"))),
+        ):
+            with pytest.raises(InvalidRequest, match="the codec of this view"):
+                await call()
+
+
+@dataclass
+class Basket:
+    articles: Sequence[int]
+
+
+@pytest.mark.parametrize(("kind", "value"), [(Basket, Basket([1])), (list[Basket], [])], ids=["model", "list"])
+def test_an_undefined_annotation_is_named(kind, value):
+    with pytest.raises(NameError, match=r"Basket\.articles"):
+        Codec.json(kind).encode(value)

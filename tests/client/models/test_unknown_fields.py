@@ -595,26 +595,19 @@ async def test_no_patch_of_a_view_erases_unknown_fields_or_passes_them_on():
         documents = view.with_codec("json")
         stored, eve = {"users": [ANN], "lead": ANN}, User(**EVE)
         await documents.set("1", stored)
-        everything = view.query({}, allow_scan=True)
         for patch in (
             partial(view.patch, "1"),
-            partial(view.patch_matches, {}, allow_scan=True),
-            everything.patch,
-            everything.patch_first,
-            lambda merge: view.batch([Patch("1", merge)]),
+            view.query({}, allow_scan=True).patch_first,
             lambda merge: view.transaction(lambda txn: txn.patch("1", merge)),
         ):
-            with pytest.raises(ModelMismatch, match="replaces a list without reading it"):
-                await patch({"users": [eve]})
-            with pytest.raises(ModelMismatch, match="give them as a dict"):
-                await patch({"lead": eve})
+            for merge in ({"users": [eve]}, {"lead": eve}):
+                with pytest.raises(ModelMismatch, match="on_loss"):
+                    await patch(merge)
             await patch({"lead": {"name": ANN["name"]}})
             assert (await documents.get("1")).value == stored
-        allowing = view.with_codec(Codec.json(Team, on_loss="allow"))
-        with pytest.raises(ModelMismatch, match="would inherit"):
-            await allowing.patch("1", {"users": [eve], "lead": eve})
-        await allowing.patch("1", {"users": [eve]})
-        assert (await view.get("1")).value.users == [eve]
+        assert "on_loss" in str(*await view.batch([Patch("1", {"users": [eve]})], raise_on_error=False))
+        await view.with_codec(Codec.json(Team, on_loss="allow")).patch("1", {"users": [eve], "lead": eve})
+        assert (await documents.get("1")).value == {"users": [eve.model_dump()], "lead": eve.model_dump()}
 
 
 @pytest.mark.long

@@ -4,82 +4,51 @@ A *whole key* includes the collection's prefix. `wanted` is a call's `ModelFilte
 it alone. Otherwise they select candidates, and the client tests their objects (collection_matches.py).
 """
 
-from collections import Counter
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from copy import copy, deepcopy
+from copy import copy
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
 
 from ringhold.api.errors import (
-    ConditionNotMet,
     InvalidRequest,
-    KeyNotFound,
     Reason,
     RingholdError,
     format_key,
 )
-from ringhold.api.proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
 from ringhold.core.language.arguments import (
     Duration,
     NoDefault,
     Text,
     check_bool,
     check_int,
-    check_keys,
-    check_seconds,
-    check_updated,
     wrong_type,
 )
-from ringhold.core.language.documents.edit_arguments import fill_new_ttl
 from ringhold.core.language.indexes.conversions import Conversion
-from ringhold.core.language.indexes.index_values import encode_index_value
-from ringhold.core.language.indexes.selections import check_whole_index
-from ringhold.core.wire.hash_tags import tag_of
 
-from ..._async.diagnostics import AsyncDiagnostics
 from ..._async.iterators import AsyncResults
-from ..._async.match_patches import AsyncMatchPatches
-from ..._async.paging import in_order_of_values
 from ..._async.queries import AsyncQuery
-from ..._async.run import Result, read_and_write
-from ..._async.sampler import Scope
+from ..._async.records import AsyncRecordStore
 from ..._async.sender import sender_of
-from ..._async.transaction_queries import TransactionSelection
-from ..._async.versioned_sets import encoded_for_version, whole_versioned_sets
 from ..._async.watch import AsyncWatch
-from ..._core import wire
-from ..._core.call_rules import check_no_wildcard, values_in
+from ..._core.call_rules import values_in
 from ..._core.declared_indexes import DeclaredIndex
-from ..._core.match_patches import PatchRun, check_filter, request_without_edits
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.pages import DEFAULT_PAGE_SIZE
-from ..._core.query_pages import criteria_of, query_request
-from ..._core.set_many import CollectionKey, SetMany
-from ..._core.value_codecs import Codec, Model, decoded_record, decoded_results, encoded_for, without_errors
-from ..._core.zone_advice import with_model_remedy
-from ..._transport.channels import now_s
+from ..._core.value_codecs import Model
 from ...operations import (
     AnyKey,
     Bounds,
     Delete,
     DeleteOptions,
-    EditOptions,
     ElementFilters,
     Elements,
     Filter,
     Get,
-    GetManyOptions,
-    Increment,
     Indexes,
-    MutationOptions,
-    Operation,
     OrderBy,
-    Patch,
-    PatchMatchesOptions,
     PlannedOptions,
-    ReadOptions,
     ResumableOptions,
     Set,
     SetOptions,
@@ -88,13 +57,9 @@ from ...operations import (
     Sums,
     Touch,
     UpdateOptions,
-    check_operations,
-    check_patch_ttl,
-    checked_ttl_ms,
-    literal_ttl,
 )
 from ...results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
-from ..checks import RecordProblem, SelectedEntries, has_several_entries
+from ..checks import RecordProblem, SelectedEntries
 from ..indexes.definitions import ModelIndex, ModelSelection
 from ..indexes.times import covering_selection, ordering_times, selection_test
 from ..migrations import Migration, MigrationFunction, MigrationProgress, migration_failed
@@ -109,44 +74,32 @@ from ..options import (
     check_options,
 )
 from ..queries.operands import is_indexed_as_shown
-from ..queries.orders import ModelOrder
-from ..queries.selections import ModelFilter, PlannedSelection
-from ..schema.clock_gaps import NEAR_GAP, SKIPPED
+from ..queries.selections import ModelFilter
+from ..schema.clock_gaps import NEAR_GAP
 from ..schema.computed import indexes_with_computed
 from ..schema.descriptors import descriptor_at
 from ..schema.keys import bound_text, text_order_error
-from ..schema.loading import load_model
 from ..schema.models import check_is_object, is_model, not_a_model
 from ..schema.pydantic_versions import check_pydantic_version
 from ..schema.shards import ShardedKeys, ShardValue, keys_of
-from ..unknown_fields import GivenObject, remembered
-from ..writes.patches import ModelPatch, PreparedPatch
 from ..writes.writer import ModelWriter, OnLoss
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
-    AsyncDeletion,
-    Counts,
-    aggregate_in_nodes,
-    check_readings,
     count_tested,
     count_values,
-    counted_by_nodes,
+    delete_selected,
     open_filtered,
-    pages_of,
     records_of,
-    request_of,
     selected_entries,
-    walk_records,
 )
-from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
 from .migrations import AsyncPageMigration
+from .model_spaces import AsyncCollectionSpace
 
 if TYPE_CHECKING:
     from ringhold.core.language.aggregates.notation import Measures
     from ringhold.core.language.aggregates.results import Aggregate
 
     from ..._async.client import AsyncClient
-    from ..._async.transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
 KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (the name is public)
@@ -155,10 +108,11 @@ KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105
 BOUNDS = ("start", "end", "after")
 
 
-class AsyncCollection(Generic[Model, Key, KeyInShard]):
+class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, KeyInShard]):
     """Stores instances of a `model` under a key `prefix`. Keys in arguments and results omit the prefix.
 
-    The methods mirror `AsyncClient`, and raise ModelMismatch for a name or value that does not fit the model.
+    The methods mirror `AsyncClient`, and raise ModelMismatch for a name or value that does not fit the model. A
+    `GivenKey` is a str, bytes, an int or a UUID.
 
     Integer and UUID keys are stored as strings, and results have keys of the `key_type`. Each key has one spelling:
     with `key_type=int`, passing the key "007" or reading such a record raises ModelMismatch. So do counts and writes
@@ -167,6 +121,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
     With a `shard_key`, each key starts with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
     """
+
+    _space: AsyncCollectionSpace[Model, Key]
 
     def __init__(
         self,
@@ -183,14 +139,12 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         if not is_model(model):
             raise not_a_model(model)
         check_is_object(model)
-        self.client = client
         self.model = model
-        self.prefix = prefix
         self._namespace = client.namespace(prefix, require_separator=False)
-        self._writer = ModelWriter(model, on_loss)
-        self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
+        writer = ModelWriter(model, on_loss)
         self._keys = keys_of(model, prefix, shard_key, key_type)
         self._indexes = AsyncCollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
+        super().__init__(AsyncCollectionSpace(client=client, keys=self._keys, indexes=self._indexes, writer=writer))
         sender_of(client).has_collections = True
 
     def __repr__(self) -> str:
@@ -206,6 +160,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         shard._keys = self._sharded_keys().of_shard(value)
         shard.prefix = shard._keys.prefix
         shard._namespace = self.client.namespace(shard.prefix, require_separator=False)
+        shard._space = copy(self._space)
+        shard._space.keys, shard._space.prefix = shard._keys, shard.prefix
         return shard
 
     def key_for(self, value: ShardValue, key: AnyKey) -> bytes:
@@ -290,7 +246,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         if on_progress is not None and not callable(on_progress):
             raise wrong_type("on_progress", "a function of the progress", on_progress)
         moves = self._sharded_keys() if check_bool("move_to_shards", move_to_shards) else None
-        migration = Migration(writer=self._writer, function=function, keys=self._keys, moves=moves)
+        migration = Migration(writer=self._space.writer, function=function, keys=self._keys, moves=moves)
         token = None if resume_token == "" else resume_token
         records = self.client.scan(prefix=self.prefix, page_size=page_size, page_token=token, timeout=timeout)
         progress = MigrationProgress(resume_token=token)
@@ -307,104 +263,11 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             raise migration_failed(progress)
         return progress
 
-    def key(self, key: AnyKey) -> bytes:
-        """Returns `key` with the prefix of the collection, for methods that only the client has."""
-        return self._keys.whole(key)
-
     def key_of(self, whole_key: bytes) -> Key:
         """The inverse of `key`, for the keys in errors, such as `DuplicateValue.other_key`."""
         if not whole_key.startswith(self.prefix):
             raise ModelMismatch(f"{format_key(whole_key)} is not a key under {format_key(self.prefix)}")
         return cast("Key", self._keys.own(whole_key))
-
-    def decoded(self, record: Record[Any]) -> Record[Model, Key]:
-        """Returns a record that the client has read under `key(…)` as the collection would."""
-        value = self._keys.loaded(record.key, record.value)
-        return decoded_record(record, self._keys.own(record.key), value)
-
-    def _remembered(self, stored: bytes, value: Model, earlier: Sequence[GivenObject] = ()) -> list[GivenObject]:
-        """Returns what `_encoded` needs to recognize the parts of an object after the application has edited it."""
-        return remembered(stored, value, earlier)
-
-    def _encoded(
-        self, whole_key: bytes, value: Model, stored: bytes | None, given: Sequence[GivenObject] = ()
-    ) -> bytes:
-        """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
-        if stored is None:
-            return self._keys.checked(whole_key, encoded_for(self._writer.encode, whole_key, value))
-        text = self._writer.encode_over(whole_key, stored, value, given, self._indexes.entries)
-        return self._keys.checked(whole_key, text)
-
-    def _patched(
-        self, record: Record, changes: Mapping[str, object] | None, edits: EditOptions, given: Sequence[GivenObject]
-    ) -> bytes:
-        """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=edits.get("add"), edits=edits)
-        history = given[0].history if given else None
-        return self._keys.checked(record.key, patch.applied_to(record.key, record.value, history))
-
-    def _upserted(self, whole_key: bytes, changes: Mapping[str, object] | None, edits: EditOptions) -> bytes:
-        """Returns the value that `patch` with `upsert` gives a missing record. Transactions use it."""
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=edits.get("add"), edits=edits)
-        return self._keys.checked(whole_key, patch.created(whole_key))
-
-    def _transaction_selection(
-        self,
-        filter: Filter | None,
-        order_by: OrderBy | None,
-        prefix: Text,
-        hash_tag: Text | None,
-        allow_scan: bool,
-        timeout: Duration | None,
-    ) -> TransactionSelection:
-        """Returns a query of a transaction in the terms of the nodes."""
-        if prefix not in ("", b""):
-            raise InvalidRequest(Reason.QUERY_INVALID, "the query of a collection takes no prefix: use shard(value)")
-        if hash_tag is not None:
-            self._keys.hash_tag(hash_tag, ())  # refuses one beside a shard key
-        may_scan = allow_scan or tag_of(criteria_of(None, self._keys.indexed_prefix, hash_tag)) is not None
-        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by, may_scan=may_scan)
-        stored, wanted = selection.criteria(), selection.filter
-        criteria = criteria_of(stored["filter"], stored["prefix"], hash_tag, may_scan)
-        request = query_request(criteria, stored["order_by"], None)
-
-        def in_order(order: ModelOrder, record: Record) -> Record[Model, Key]:
-            found = self.decoded(record)
-            wanted.holds_for(found.value, record)  # `may_match` has kept a record for which this raises
-            order.check_next(found.value, record.key)
-            return found
-
-        return TransactionSelection(
-            diagnostics=AsyncDiagnostics(self.client).selecting(Scope(), wire.CheckedFilter()),
-            request=request,
-            converter=lambda: partial(in_order, copy(selection.order)),
-            may_match=None if wanted.is_plain else wanted.may_match,
-            through=AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).answer,
-        )
-
-    @overload
-    async def get(self, key: AnyKey, **options: Unpack[ReadOptions]) -> Record[Model, Key]: ...
-
-    @overload
-    async def get(
-        self, key: AnyKey, *, default: Fallback, **options: Unpack[ReadOptions]
-    ) -> Record[Model, Key] | Fallback: ...
-
-    async def get(self, key: AnyKey, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
-        """Returns the record of `key` with its object. Without one, returns `default` or raises KeyNotFound."""
-        found = await self.client.get(self.key(key), default=default, **options)
-        return default if found is default else self.decoded(found)
-
-    async def exists(self, key: AnyKey, **options: Unpack[ReadOptions]) -> bool:
-        """Returns whether `key` has a record, also one that does not fit the model."""
-        return await self.client.exists(self.key(key), **options)
-
-    async def get_many(
-        self, keys: Iterable[AnyKey], **options: Unpack[GetManyOptions]
-    ) -> list[Record[Model, Key] | None]:
-        """Returns the record of each key, or None, in the order of the keys."""
-        records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
-        return [None if each is None else self.decoded(each) for each in records]
 
     @overload
     async def set(
@@ -435,30 +298,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         it reads the record first, and keeps the fields that the model does not know.
         With `return_previous` the previous record is returned as stored, since it may not fit: `decoded` loads it.
         """
-        whole_key = self.key(key)
-        if if_version := options.get("if_version"):
-            encoded = await encoded_for_version(self, whole_key, value, if_version, options.get("timeout"))
-        else:
-            encoded = self._encoded(whole_key, value, None)
-        await self._before_write(whole_key)
-        return await self.client.set(whole_key, encoded, indexes, **options)
-
-    async def set_many(
-        self,
-        values: Mapping[CollectionKey, Model] | Iterable[tuple[AnyKey, Model]],
-        *,
-        ttl: Duration | None = None,
-        timeout: Duration | None = None,
-    ) -> list[int]:
-        """Stores objects like `AsyncClient.set_many`. Raises BatchFailed if any write fails.
-
-        If an object does not fit, it raises ModelMismatch and sends nothing.
-        """
-        call = SetMany(values=values, ttl=ttl, whole_key=self.key, encode=partial(self._encoded, stored=None))
-        if call.operations:
-            await self._indexes.before_write(cast("bytes", each.key) for each in call.operations)
-        await sender_of(self.client).sort_if_long(call, timeout)
-        return call.versions(await self._send_batch(call.operations, None, timeout))
+        return await super().set(key, value, indexes, **options)
 
     async def batch(
         self,
@@ -473,37 +313,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         If the object of a Set does not fit, it raises ModelMismatch and sends nothing. A Get whose record
         does not fit fails with InvalidRequest, so that the other results are not lost.
         """
-        check_bool("raise_on_error", raise_on_error)
-        whole = check_operations(cast("Iterable[Any]", operations))
-        if any(isinstance(each, Patch | Increment) for each in whole):
-            raise TypeError("in a batch, Patch and Increment would bypass the model: use patch, or a transaction")
-        versioned = await whole_versioned_sets(self, whole, timeout)
-        for position, operation in enumerate(whole):  # in place, so that a long batch is not in memory twice
-            whole[position] = versioned.get(position) or self._whole_operation(operation)
-        if any(isinstance(each, Set) for each in whole):
-            await self._indexes.before_write(cast("bytes", each.key) for each in whole if isinstance(each, Set))
-        results = await self._send_batch(whole, request_id, timeout)
-        return without_errors(whole, results) if raise_on_error else results
-
-    async def _send_batch(
-        self, whole: Iterable[Operation], request_id: bytes | None, timeout: Duration | None
-    ) -> list[Record[Model, Key] | int | RingholdError]:
-        results = decoded_results(
-            await self.client.batch(whole, request_id=request_id, timeout=timeout, raise_on_error=False), self.decoded
-        )
-        for result in results:
-            if isinstance(result, InvalidRequest):
-                result.message = with_model_remedy(result.message)
-        return results
-
-    def _whole_operation(self, operation: Any) -> Any:
-        """Returns the operation with its full key and encoded value. The client refuses any other object."""
-        if isinstance(operation, Set):
-            whole_key = self.key(operation.key)
-            return replace(operation, key=whole_key, value=self._encoded(whole_key, operation.value, None))
-        if isinstance(operation, Get | Delete | Touch):
-            return replace(operation, key=self.key(operation.key))
-        return operation
+        return await self._batch(operations, raise_on_error, request_id, timeout)
 
     @overload
     async def update(
@@ -534,23 +344,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         `function` may change its argument, and return it: each call gets an object of its own. The record keeps the
         fields that the model does not know.
         """
-        if not callable(function):
-            raise wrong_type("function", "a function of the present object", function)
-        whole_key = self.key(key)
-
-        def changed(stored: bytes | None) -> bytes:
-            present = deepcopy(default) if stored is None else self._keys.loaded(whole_key, stored)
-            given = [] if stored is None else self._remembered(stored, present)
-            return self._encoded(whole_key, check_updated(function(present)), stored, given)
-
-        await self._before_write(whole_key)
-        missing: Any = default if default is NoDefault.NO_DEFAULT else None
-        written = await self.client.update(whole_key, changed, default=missing, ttl=ttl, timeout=timeout)
+        _, written = await self._update(key, function, default, None, {"ttl": ttl, "timeout": timeout})
         return self.codec.decode(written)
-
-    async def _before_write(self, whole_key: bytes) -> None:
-        """Raises if a unique index of the model is missing, or the key bypasses a shard key. Transactions use it."""
-        await self._indexes.before_write((whole_key,))
 
     @overload
     async def patch(
@@ -604,94 +399,10 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         In general, the client loads, changes, validates and writes back the record as in `update`, preserving unknown
         fields. For simple models, the cluster applies the patch in one step. See docs/guide/models.md.
         """
-        whole_key = self.key(key)
         lists = {"append": append, "add_missing": add_missing, "remove": remove, "remove_where": remove_where}
-        edits = {**lists, "minimum": minimum, "maximum": maximum}
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add, edits=edits)
-        check_bool("return_record", return_record)
-        check_patch_ttl(ttl, keep_ttl, upsert=check_bool("upsert", upsert))
-        ttl_s = None if ttl is None else checked_ttl_ms(ttl) / 1_000
-        await self._before_write(whole_key)
-        # The cluster does not check the other fields. A record that it returned might fail to load after the write.
-        # It would not check the shard key either.
-        if not return_record and not self._keys.depend_on(patch.paths):
-            try:
-                if version := await self._patch_in_cluster(whole_key, patch, ttl_s, keep_ttl, if_version, timeout):
-                    return version
-            except KeyNotFound:
-                if not upsert:  # the cluster's own upsert knows neither defaults nor required fields
-                    raise
-        timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
-        missing: Any = None if upsert else NoDefault.NO_DEFAULT
-
-        async def read() -> Record | None:
-            present: Record | None = await self.client.get(whole_key, default=missing, timeout=timeout)
-            check_version(whole_key, present, if_version)
-            return present
-
-        async def write(present: Record | None) -> Record:
-            return await self._store_patched(whole_key, present, patch, ttl_s, keep_ttl, timeout)
-
-        written = await read_and_write(read, write, now_s() + timeout_s)
-        return self.decoded(written) if return_record else written.version
-
-    async def _patch_in_cluster(
-        self,
-        whole_key: bytes,
-        patch: ModelPatch,
-        ttl_s: float | None,
-        keep_ttl: bool,
-        if_version: int | None,
-        timeout: Duration | None,
-    ) -> int | None:
-        """Returns the new version, or None if nothing has changed and the record must be loaded."""
-        try:
-            # A plain merge is cheaper than edits, but can't restore the model's stored `forms`.
-            if keep_ttl and (parts := patch.for_cluster()) is not None and not patch.forms():
-                merge, sums = parts
-                prepared = Patch(whole_key, merge, add=sums, if_version=if_version, literal_names=True)
-            elif (edits := patch.edits_for_cluster()) is not None:
-                fill_new_ttl(edits, ttl_s, keep_ttl)
-                prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
-            else:
-                return None
-            sender = sender_of(self.client)
-            return cast("int", await sender.run(sender.core.patch(prepared, timeout, return_record=False)))
-        except RingholdError as error:
-            # The model may have a default for a missing field.
-            if error.reason not in (Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE):
-                raise
-            return None
-
-    async def _store_patched(
-        self,
-        whole_key: bytes,
-        present: Record | None,
-        patch: ModelPatch,
-        ttl_s: float | None,
-        keep_ttl: bool,
-        timeout: Duration | None,
-    ) -> Record:
-        """Returns the new record. Raises ConditionNotMet if somebody else has written since `present` was read."""
-        if present is None:
-            value = self._keys.checked(whole_key, patch.created(whole_key))
-            version = await self.client.set(whole_key, value, ttl=literal_ttl(ttl_s), if_absent=True, timeout=timeout)
-            return Record(whole_key, value, version, create_version=version, indexes={}, ttl_s=ttl_s)
-        value = self._keys.checked(whole_key, patch.applied_to(whole_key, present.value))
-        version = await self.client.set(
-            whole_key,
-            value,
-            present.indexes,
-            ttl=None if keep_ttl else literal_ttl(ttl_s),
-            keep_ttl=keep_ttl,
-            if_version=present.version,
-            timeout=timeout,
-        )
-        return replace(present, value=value, version=version, ttl_s=present.ttl_s if keep_ttl else ttl_s)
-
-    async def touch(self, key: AnyKey, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
-        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
-        return await self.client.touch(self.key(key), ttl, **options)
+        edits = {**lists, "add": add, "minimum": minimum, "maximum": maximum}
+        options = {"upsert": upsert, "ttl": ttl, "keep_ttl": keep_ttl, "if_version": if_version, "timeout": timeout}
+        return await self._space.patch(key, changes, return_record, {**edits, **options})
 
     @overload
     async def delete(
@@ -705,7 +416,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
     async def delete(self, key: AnyKey, **options: Any) -> Any:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist. See `set` for options."""
-        return await self.client.delete(self.key(key), **options)
+        return await super().delete(key, **options)
 
     @overload
     def scan(
@@ -725,33 +436,18 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         Keys sort as strings, so a bound cannot be an int. With integer keys, `limit` and `descending` raise
         ModelMismatch without a prefix or bound; pass `prefix=""` if the order of the strings will do.
         """
-        check_on_mismatch(on_mismatch)
-        options, wanted = self._range(given)
+        options = self._range(given)
         needs_order = options.get("descending") or options.get("limit") is not None
         is_unbounded = all(options.get(each) is None for each in ("prefix", *BOUNDS))
         if self._keys.key_type.kind is int and needs_order and is_unbounded:
             raise text_order_error()
-        self._namespace._select(options)
-        needs_records = not check_bool("keys_only", keys_only) or not wanted.is_plain
-        scan: Callable[..., AsyncResults[Any]] = partial(self.client.scan, keys_only=not needs_records, **options)
-        records = open_filtered(wanted, lambda: scan(filter=wanted.sent))
-        if not needs_records:
-            return records._converted(lambda key: self._fitting_key(key, on_mismatch))
-        if keys_only:
-            return records._converted(lambda it: self._fitting_key(it.key, on_mismatch) if wanted.matches(it) else None)
-        return records._converted(self._converter(on_mismatch, wanted))
+        options["on_mismatch"] = check_on_mismatch(on_mismatch)
+        return self._space.scan(options, keys_only=check_bool("keys_only", keys_only))
 
     async def count(self, **given: Unpack[ModelRangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
         check_options(given, ModelRangeOptions.__optional_keys__)
-        options, wanted = self._range(given)
-        self._namespace._select(options)
-        await self._indexes.check_key_type(self._keys, options.get("timeout"))
-        count = partial(self.client.count, **options)
-        if wanted.sent is None:
-            return await count()
-        scan = partial(self.client.scan, **options)
-        return await count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(scan(filter=wanted.sent)))
+        return await self._space.count(self._range(given))
 
     async def delete_range(self, *, dry_run: bool = False, **given: Unpack[ModelRangeOptions]) -> int:
         """Deletes the records in a `prefix` or key range, and returns their number. `prefix=""` deletes them all.
@@ -760,33 +456,13 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         loaded raises ModelMismatch if it matches by a stored value that the model might read differently.
         """
         check_options(given, ModelRangeOptions.__optional_keys__)
-        check_no_wildcard(given.get("prefix"))
-        options, wanted = self._range(given)
-        wanted.check_for_changes()
-        await self._indexes.check_key_type(self._keys, options.get("timeout"), writes=True)
-        if wanted.sent is not None:
-            options["filter"] = wanted.sent
-        if wanted.is_plain:
-            return await self._namespace.delete_range(dry_run=dry_run, **options)
-        wire.delete_range_request(options.get("prefix"), options.get("start"), options.get("end"), dry_run)  # checks
-        self._namespace._select(options)
-        records = self.client.scan(**options)
-        is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, wanted)
-        if not dry_run:
-            await check_readings(wanted, partial(self.client.scan, **options))
-            deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
-            return await deletion.run(lambda: pages_of(records))
-        count = 0
-        async for record in records:
-            count += is_meant(record, record)
-        return count
+        return await self._space.delete_range(self._range(given), dry_run=dry_run)
 
-    def _range(self, given: Mapping[str, Any]) -> tuple[Any, ModelFilter]:
-        """Returns the options with validated string bounds, and separately their filter."""
+    def _range(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Returns the options with validated string bounds."""
         bounds = {name: bound_text(name, given[name]) for name in BOUNDS if given.get(name) is not None}
         self._keys.check_bounds(given.get("prefix"), *bounds.values())
-        options = {**given, **bounds}
-        return options, ModelFilter(model=self.model, given=options.pop("filter", None))
+        return {**given, **bounds}
 
     async def watch(
         self,
@@ -823,22 +499,11 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         loaded: dict[str, Any] = {}
         for name, record in (("record", change.record), ("previous", change.previous)):
             if record is not None:
-                loaded[name] = self._fitting(record, on_mismatch)
+                loaded[name] = self._space.fitting(record, on_mismatch)
                 if loaded[name] is None:
                     return None
-        key: Any = self._fitting_key(change.key, on_mismatch)
+        key: Any = self._space.fitting_key(change.key, on_mismatch)
         return None if key is None else cast("Change[Model, Key]", replace(change, key=key, **loaded))
-
-    async def transaction(
-        self,
-        function: Callable[["AsyncTransactionScope[Model, Key]"], Awaitable[Result]],
-        *,
-        timeout: Duration | None = None,
-    ) -> Result:
-        """Runs `function` like `AsyncClient.transaction`, with the keys and objects of the collection."""
-        from ..._async.transactions import run_transaction
-
-        return await run_transaction(self, function, timeout)
 
     def find(
         self,
@@ -880,7 +545,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         if times := ordering_times(self.model, self._indexes.named(name), query["value"]):
             matches._after_each_page(check_order)
-        return matches._converted(lambda match: self._fitting(match.record, on_mismatch, wanted))
+        return matches._converted(lambda match: self._space.fitting(match.record, on_mismatch, wanted))
 
     def query(
         self,
@@ -896,17 +561,9 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         query goes to one partition if it is made on a `shard` or specifies one value for the shard key.
         """
         check_options(options, PlannedOptions.__optional_keys__)
-        check_on_mismatch(on_mismatch)
-        source = AsyncModelSource(
-            collection=self,
-            keys=self._keys,
-            indexes=self._indexes,
-            filter=filter,
-            order_by=order_by,
-            on_mismatch=on_mismatch,
-            options=options,
+        return self._space.query(
+            filter, {**options, "order_by": order_by, "on_mismatch": check_on_mismatch(on_mismatch)}
         )
-        return AsyncQuery(source)
 
     async def aggregate(
         self,
@@ -927,30 +584,8 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         A period in `group_by`, such as "created:month", defaults to the `zone` of an index on the field, or else UTC.
         """
-        from ..._async.aggregates import aggregate_in_client, fetch_aggregate
-        from ..queries.aggregates import ModelAggregation, has_equal_groups
-
-        asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
-        selection = PlannedSelection(keys=self._keys, given=filter, may_scan=allow_scan)
-        options = {"allow_scan": allow_scan, "timeout": timeout}
-        calls = AsyncPlannedCalls(client=self.client, indexes=self._indexes, options=options)
-
-        async def compute(chosen: PlannedSelection) -> "Aggregate":
-            wanted = chosen.filter
-            criteria = criteria_of(wanted.sent, selection.prefix, allow_scan=allow_scan)
-            criteria.assumed_indexes[:] = chosen.assumed_indexes
-            fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
-            result = await aggregate_in_nodes(wanted, asked, fetch)
-            if result is None or has_equal_groups(result):
-                records = calls.walk(chosen)
-                result = await aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
-            for field, filters in asked.skipped_times(result):
-                if (text := wanted.among(filters)) is None or await calls.query(chosen, text).count():
-                    raise field.error(SKIPPED)
-            return result
-
-        await self._indexes.check_key_type(self._keys, timeout)
-        return await run_planned(self._indexes, selection, compute, timeout)
+        options = {"group_by": group_by, "skip_invalid": skip_invalid, "groups_max": groups_max, "timeout": timeout}
+        return await self._space.aggregate(measures, {**options, "filter": filter, "allow_scan": allow_scan})
 
     async def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
@@ -962,7 +597,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         count = partial(self._namespace.count_matches, **query)
         if wanted.is_plain:
             return await count()
-        entries = partial(selected_entries, self.client, self._indexes.named(name), query)
+        entries = partial(selected_entries, self.client, self._is_one_value(name, query), query, self.prefix)
         return await count_tested(wanted, lambda text: count(filter=text), lambda: records_of(entries()))
 
     async def count_by_value(
@@ -972,17 +607,11 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         query, wanted = await self._checked_query(name, value, options)
         await self._indexes.check_key_type(self._keys, options.get("timeout"))
         self._require_current_computed(name, options, wanted)
+        count = partial(self._namespace.count_by_value, **query)
         if wanted.is_plain:
-            return await self._namespace.count_by_value(**query)
-
-        async def count(text: str) -> Counts:
-            filtered: dict[str, Any] = query | {"filter": text}
-            found = await self._namespace.count_by_value(**filtered)
-            return Counter({None if it is None else encode_index_value(it): number for it, number in found})
-
-        if (counts := await counted_by_nodes(wanted, count)) is None:
-            return await count_values(self.client, self._indexes.named(name), query, wanted)
-        return in_order_of_values(counts)
+            return await count()
+        entries = partial(selected_entries, self.client, self._is_one_value(name, query), query, self.prefix)
+        return await count_values(entries, query["value"], wanted, count)
 
     async def delete_matches(
         self,
@@ -1007,34 +636,14 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         entries = self._selected_entries(name, options, query)
         if wanted.is_plain and entries.is_plain:
             return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
-        request = DeleteMatchesRequest(
-            query=request_of(query),
-            key_prefix=self.prefix,
-            whole_index=check_bool("whole_index", whole_index),
-            dry_run=True,
+        return await delete_selected(
+            self.client,
+            self.prefix,
+            {**query, "whole_index": whole_index, "dry_run": dry_run},
+            wanted,
+            partial(entries.is_to_be_deleted, wanted),
+            can_move=not self._is_one_value(name, query),
         )
-        check_whole_index(request.query, whole_index)
-        is_meant = partial(entries.is_to_be_deleted, wanted)
-
-        def find() -> AsyncResults[Any]:
-            return self.client.find(**query)._within(self.prefix, None, lambda it: it)
-
-        index = self._indexes.named(name)
-        can_move = not index.is_one_value(query["value"])
-        if not check_bool("dry_run", dry_run):
-            await check_readings(wanted, find)
-            sweep = partial(walk_records, self.client, request, options.get("timeout"))
-            deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
-            return await deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
-        count = 0
-        repeated = set()  # the keys that may be found more than once
-        async for page in records_of(selected_entries(self.client, index, query)):
-            for record in (each for each in page if each.key.startswith(self.prefix) and is_meant(each, each)):
-                if can_move and has_several_entries(index.definition, record.value):
-                    repeated.add(record.key)
-                else:
-                    count += 1
-        return count + len(repeated)
 
     async def patch_matches(
         self, filter: Filter, changes: Mapping[str, object] | None = None, **options: Unpack[ResumableOptions]
@@ -1045,43 +654,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         write. A record that does not fit the model afterwards refuses the patch with ModelMismatch.
         """
         check_options(options, ResumableOptions.__optional_keys__)
-        selection = PlannedSelection(
-            keys=self._keys, given=check_filter(filter), may_scan=options.get("allow_scan", False)
-        )
-        wanted = selection.filter
-        wanted.check_for_changes()
-        given = cast("PatchMatchesOptions", options)
-        request = request_without_edits(selection.criteria()["filter"], given, selection.prefix)
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=options.get("add"), edits=options)
-        keep_ttl = options.get("keep_ttl", True)
-        if not patch.paths and keep_ttl:
-            raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
-        calls = AsyncPlannedCalls(client=self.client, indexes=self._indexes, options=options)
-        if request.dry_run and not wanted.is_plain:
-            run = PatchRun(given, self.prefix)
-            run.add_page(await calls.count(selection), [], b"")
-            return run.result()
-        if not wanted.is_plain or self._keys.depend_on(patch.paths) or (edits := patch.edits_for_cluster()) is None:
-            request.only_keys = True
-        else:
-            request.edits.CopyFrom(edits)
-            fill_new_ttl(request.edits, options.get("ttl"), keep_ttl)
-
-        def by_model(record: Record) -> bytes | None:
-            if not wanted.matches(record):
-                return None
-            return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
-
-        async def run_pages(chosen: PlannedSelection) -> int:
-            await check_readings(wanted, partial(calls.candidates, chosen))
-            request.criteria.filter = chosen.criteria()["filter"]
-            request.criteria.assumed_indexes[:] = chosen.assumed_indexes
-            return await AsyncMatchPatches(
-                client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
-            ).run()
-
-        await self._indexes.before_write()
-        return await run_planned(self._indexes, selection, run_pages, options.get("timeout"), writes=True)
+        return await self._space.patch_matches(filter, changes, options)
 
     async def explain_query(
         self,
@@ -1136,6 +709,9 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             query["hash_tag"] = hash_tag
         return query, {index, *conditions}
 
+    def _is_one_value(self, name: str, query: Mapping[str, Any]) -> bool:
+        return self._indexes.named(name).is_one_value(query["value"])
+
     def _selected_entries(self, name: str, options: ModelMatchOptions, query: Mapping[str, Any]) -> SelectedEntries:
         others = map(self._indexes.named, options.get("where") or ())
         selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
@@ -1157,41 +733,3 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         await self._indexes.before_query(options.get("timeout"))
         await self._indexes.check_existence(indexes, options.get("timeout"))
         return query | {"filter": wanted.sent}, wanted
-
-    def _fitting_key(self, whole_key: bytes, on_mismatch: OnMismatch) -> Key | None:
-        try:
-            return self.key_of(whole_key)
-        except ModelMismatch as error:
-            if on_mismatch is None:
-                raise
-            on_mismatch(error)
-            return None
-
-    def _converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Record[Model, Key] | None]:
-        """Returns `_fitting` for one query, without the steps that have nothing to do in it."""
-        if on_mismatch is None and not wanted.checks_objects:
-            return self.decoded
-        return lambda record: self._fitting(record, on_mismatch, wanted)
-
-    def _fitting(
-        self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
-    ) -> Record[Model, Key] | None:
-        """Loads a record. Returns None if it fails `wanted`, or if it does not fit and `on_mismatch` is given."""
-        try:
-            found = self.decoded(record)
-            return found if wanted is None or wanted.holds_for(found.value, record) else None
-        except ModelMismatch as error:
-            if on_mismatch is None:
-                raise
-            on_mismatch(error)
-            return None
-
-
-def check_version(key: bytes, record: Record | None, if_version: int | None) -> None:
-    if if_version is None:
-        return
-    check_int("if_version", if_version)
-    if record is None or record.version != if_version:
-        version = 0 if record is None else record.version
-        message = f"{format_key(key)} has version {version}, not {if_version}"
-        raise ConditionNotMet(Reason.CONDITION_NOT_MET, message, {"current_version": str(version)})

@@ -184,7 +184,7 @@ class AsyncCollectionIndexes:
         recent = self._sender.recent_indexes
         recent.indexes = tuple((await index_listing(self._sender, timeout)).values())
         recent.due_at_s = now_s() + LISTING_AGE_S_MAX
-        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
+        return await self._served(selection, recent.indexes, timeout)
 
     async def with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """Like `with_present`, but uses the cached listing while it is fresh, or if a new one fails."""
@@ -195,7 +195,12 @@ class AsyncCollectionIndexes:
             timeout_s = min(LISTING_TIMEOUT_S, self._sender.core.call_timeout_s(timeout))
             with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
                 return await self.with_present(selection, timeout_s)
-        return selection.served_by(self._undeclared_among(recent.indexes), recent.indexes)
+        return await self._served(selection, recent.indexes, timeout)
+
+    async def _served(
+        self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
+    ) -> PlannedSelection:
+        return selection.served_by(self._undeclared_among(listed), listed)
 
     def for_earlier_token(self, selection: PlannedSelection) -> PlannedSelection:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""

@@ -31,7 +31,7 @@ from ..._core.model_mismatch import ModelMismatch
 from ..._core.query_pages import criteria_of
 from ..._core.wire import copy_message
 from ..._transport.channels import now_s
-from ...operations import Filter, OrderBy
+from ...operations import Filter
 from ...results import Match, Record
 from ..checks import SelectedEntries
 from ..options import OnMismatch
@@ -39,7 +39,6 @@ from ..queries.orders import ModelOrder
 from ..queries.selections import ModelFilter, PlannedSelection
 from ..schema.shards import CollectionKeys
 from ..writes.patches import ModelPatch
-from ..writes.writer import ModelWriter
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import (
     AsyncDeletion,
@@ -58,46 +57,44 @@ if TYPE_CHECKING:
     from ..._core.tickets import TurnTicket
 
 
+SELECTING_OPTIONS = ("allow_scan", "hash_tag", "consistency", "timeout")
+
+
 class AsyncModelRecords(Protocol):
-    """The members of a collection that its queries use."""
+    """The members of a model's key space that its queries use."""
 
     client: "AsyncClient"
-    _writer: ModelWriter
+    keys: CollectionKeys
+    indexes: AsyncCollectionIndexes
 
     @property
-    def query(self) -> Callable[..., AsyncQuery[Any]]: ...
+    def patch_objects(self) -> Callable[..., Awaitable[int]]: ...
 
     @property
-    def patch_matches(self) -> Callable[..., Awaitable[int]]: ...
+    def aggregate_objects(self) -> Callable[..., Awaitable["Aggregate"]]: ...
 
     @property
-    def aggregate(self) -> Callable[..., Awaitable["Aggregate"]]: ...
+    def store_patched(self) -> Callable[..., Awaitable[Record]]: ...
 
-    @property
-    def _store_patched(self) -> Callable[..., Awaitable[Record]]: ...
+    async def before_write(self) -> None: ...
+
+    def patch_of(self, changes: Any, edits: Mapping[str, Any]) -> ModelPatch: ...
 
     def decoded(self, record: Record) -> Record[Any, Any]: ...
 
-    def _converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Any]: ...
+    def converter(self, on_mismatch: OnMismatch, wanted: ModelFilter) -> Callable[[Record], Any]: ...
 
 
 class AsyncModelSource(AsyncQuerySource):
     """The source of a collection's query. It reads the pages of a query for the stored candidates."""
 
-    def __init__(
-        self,
-        *,
-        collection: AsyncModelRecords,
-        keys: CollectionKeys,
-        indexes: AsyncCollectionIndexes,
-        filter: Filter | None,
-        order_by: OrderBy | None,
-        on_mismatch: OnMismatch,
-        options: Mapping[str, Any],
-    ) -> None:
+    def __init__(self, *, space: AsyncModelRecords, filter: Filter | None, given: Mapping[str, Any]) -> None:
+        options = dict(given)
+        order_by, on_mismatch = options.pop("order_by", None), options.pop("on_mismatch", None)
+        keys = space.keys
         may_scan = options.get("allow_scan", False)
         selection = PlannedSelection(keys=keys, given=filter, order_by=order_by, may_scan=may_scan)
-        query = partial(stored_query, collection.client, **options)
+        query = partial(stored_query, space.client, **options)
         criteria = selection.criteria()
         # The first of these translations that accepts the page token is used.
         candidates = open_filtered(
@@ -106,9 +103,9 @@ class AsyncModelSource(AsyncQuerySource):
             lambda: query(**selection.criteria_with_scan()),  # of a call with `allow_scan`
         )
         self._stored = stored = source_of(candidates)
-        self._collection = collection
+        self._space = space
         self._keys = keys
-        self._indexes = indexes
+        self._indexes = space.indexes
         self._filter = snapshot_of(filter)
         self._selection = selection
         self._options = options
@@ -117,7 +114,7 @@ class AsyncModelSource(AsyncQuerySource):
         self.request = stored.request
         self.page_token = stored.page_token
         self.send = self._new_send()
-        self.convert = match_converter(collection._converter(on_mismatch, selection.filter), selection.order)
+        self.convert = match_converter(space.converter(on_mismatch, selection.filter), selection.order)
         self.diagnostics = stored.diagnostics
         self.has_filter = filter is not None
         self.allows_scan = stored.allows_scan
@@ -131,10 +128,14 @@ class AsyncModelSource(AsyncQuerySource):
 
     def _new_query(self, **changed: Any) -> AsyncQuery[Any]:
         """Creates the same query again, except for the `changed` arguments."""
-        return self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
+        return AsyncQuery(
+            AsyncModelSource(
+                space=self._space, filter=self._filter, given={**self._arguments, **self._options, **changed}
+            )
+        )
 
     def _calls(self, options: Mapping[str, Any]) -> "AsyncPlannedCalls":
-        return AsyncPlannedCalls(client=self._collection.client, indexes=self._indexes, options=options)
+        return AsyncPlannedCalls(client=self._space.client, indexes=self._indexes, options=options)
 
     async def fetch(self) -> list[Any] | None:
         page = await self._fetch_page(self.pages)
@@ -175,42 +176,44 @@ class AsyncModelSource(AsyncQuerySource):
         return await calls.delete(self._keys.model, self._selection)
 
     async def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
-        return await self._collection.patch_matches(self._filter, changes, **self._with_selection(options))
+        return await self._space.patch_objects(self._filter, changes, self._with_selection(options))
 
     async def patch_first(self, changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
         """Loads and patches the first match in the client (P18), and writes it on condition of its version.
 
         It tries another record only after a write was certainly refused, so it changes at most one (P3).
         """
-        collection = self._collection
+        space = self._space
         if given := options.keys() & {"request_id", "anchor"}:
-            raise TypeError(f"a collection takes no {min(given)!r}: pass InDoubt to `resolve` of the client")
-        patch = ModelPatch(writer=collection._writer, changes=changes, amounts=options.get("add"), edits=options)
+            raise TypeError(
+                f"the patch_first() of a model takes no {min(given)!r}: pass InDoubt to `resolve` of the client"
+            )
+        patch = space.patch_of(changes, options)
         keep_ttl = options.get("keep_ttl", True)
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
         ttl_s = None if options.get("ttl") is None else to_ttl_ms(options["ttl"]) / 1_000
-        timeout_s = sender_of(collection.client).core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
+        timeout_s = sender_of(space.client).core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
         reading = {**self._options, "limit": None, "consistency": "linearizable", "timeout": timeout_s}
         deadline = now_s() + timeout_s
-        await self._indexes.before_write()
+        await space.before_write()
         await self._check_readings(reading)
-        store = partial(collection._store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
-        ticket = sender_of(collection.client).core.ticket()
+        store = partial(space.store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
+        ticket = sender_of(space.client).core.ticket()
         store_one = self._store_unreserved if options.get("skip_locked") else self._store_first
         try:
             written = await store_one(store, ticket, reading, deadline)
         finally:
             if ticket.addresses:
                 with suppress(ValueError, RuntimeError):  # the error of a closed client would hide the write
-                    await sender_of(collection.client).run(ticket.end())
-        return None if written is None else collection.decoded(written)
+                    await sender_of(space.client).run(ticket.end())
+        return None if written is None else space.decoded(written)
 
     async def _store_unreserved(
         self, store: Callable[..., Awaitable[Record]], ticket: "TurnTicket", reading: Mapping[str, Any], deadline: float
     ) -> Record | None:
         """Writes the first match that no other worker has reserved. If there is none, it competes for the first."""
-        sender = sender_of(self._collection.client)
+        sender = sender_of(self._space.client)
         reservation = ticket.reservation(self._selection.prefix)
         while reservation.may_succeed and now_s() < deadline:
             source = source_of(self._new_query(**reading)).for_patching()
@@ -232,7 +235,7 @@ class AsyncModelSource(AsyncQuerySource):
         pauses = conflict_pauses()
         while True:
             if ticket.has_rivals([key]) and not ticket.addresses:
-                sender = sender_of(self._collection.client)
+                sender = sender_of(self._space.client)
                 has_waited = await sender.run(ticket.take_last(key, (now_s() + deadline) / 2))
                 ticket.note_rivals(key, are_there=has_waited)
             if (found := await self._first_stored(reading, deadline)) is None:
@@ -272,7 +275,7 @@ class AsyncModelSource(AsyncQuerySource):
     async def _has_match(self, reading: Mapping[str, Any]) -> bool:
         """Looks for a match with a walk. It ignores records that do not fit, which the query has reported."""
         wanted = self._selection.filter
-        convert = self._collection._converter(lambda _: None, wanted)
+        convert = self._space.converter(lambda _: None, wanted)
         calls = self._calls({**reading, "allow_scan": True})  # the index of an order may serve no walk
 
         async def walk(chosen: PlannedSelection) -> bool:
@@ -284,11 +287,12 @@ class AsyncModelSource(AsyncQuerySource):
         return await run_planned(self._indexes, self._selection, walk, reading["timeout"])
 
     async def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
-        return await self._collection.aggregate(measures, filter=self._filter, **self._with_selection(options))
+        return await self._space.aggregate_objects(measures, self._filter, self._with_selection(options))
 
     def _with_selection(self, options: Mapping[str, Any]) -> Any:
         timeout = timeout_in(options, self._options.get("timeout"))
-        return {**options, "allow_scan": self._options.get("allow_scan", False), "timeout": timeout}
+        selection = {name: self._options[name] for name in ("allow_scan", "hash_tag") if name in self._options}
+        return {**options, **selection, "timeout": timeout}
 
 
 class AsyncPlannedPages:
@@ -380,7 +384,7 @@ class AsyncPlannedCalls:
     def __init__(self, *, client: "AsyncClient", indexes: AsyncCollectionIndexes, options: Mapping[str, Any]) -> None:
         self._client = client
         self._indexes = indexes
-        self._options = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
+        self._options = {name: options[name] for name in SELECTING_OPTIONS if name in options}
         self._timeout: Duration | None = options.get("timeout")
 
     def query(self, selection: PlannedSelection, stored_filter: Any) -> AsyncQuery[Record]:
@@ -396,7 +400,7 @@ class AsyncPlannedCalls:
     def walk(self, chosen: PlannedSelection) -> AsyncIterator[list[Record]]:
         """Returns pages with each candidate once, even if it moves in its index."""
         allow_scan = self._options.get("allow_scan", False)
-        criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=allow_scan)
+        criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, self._options.get("hash_tag"), allow_scan)
         criteria.assumed_indexes[:] = chosen.assumed_indexes
         request = QueryRequest(criteria=criteria, limit=1)
         if (consistency := self._options.get("consistency", "linearizable")) == "stale":
@@ -409,7 +413,9 @@ class AsyncPlannedCalls:
         async def count(chosen: PlannedSelection) -> int:
 
             is_stale = self._options.get("consistency") == "stale"
-            if self._options.get("allow_scan") and not (is_stale or chosen.may_use_index):
+            if self._options.get("allow_scan") and not (
+                is_stale or chosen.may_use_index or self._options.get("hash_tag")
+            ):
                 total = await counted_in_one_scan(self._client, chosen.filter, chosen.prefix, self._timeout)
                 if total is not None:
                     return total

@@ -94,14 +94,17 @@ class ModelAggregation:
         self._skip_invalid = skip_invalid
         self.doubts: list[list[Written] | None] = []
         parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid)
-        self.stored = parse(resolve=partial(resolve_in_model, model))
+        self.stored = parse(resolve=lambda *asked: self._resolve(*asked)[1:])
         self.loaded = parse(resolve=self._resolve_loaded)
 
-    def _resolve_loaded(self, operator: str, written: str) -> tuple[Field, Load]:
+    def _resolve(self, operator: str, written: str) -> tuple[FieldDescriptor, Field, Load]:
         field, load = resolve_in_model(self._model, operator, written)
         found = _FIELD_SYNTAX.fullmatch(written)
         assert found is not None, "it has been resolved"
-        described = descriptor_at(self._model, names_of(found[1]))
+        return descriptor_at(self._model, names_of(found[1])), field, load
+
+    def _resolve_loaded(self, operator: str, written: str) -> tuple[Field, Load]:
+        described, field, load = self._resolve(operator, written)
         self.doubts.append(self._doubts_about(described, field))
         if (zone := field.stored.zone) and has_gaps(zone) and (described, zone) not in self._zoned:
             self._zoned.append((described, zone))

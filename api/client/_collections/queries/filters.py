@@ -5,15 +5,19 @@ records, queries/selections.py widens it. It also states which fields are not ar
 both bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for an invalid filter.
 """
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from decimal import Decimal
 from itertools import dropwhile
 from typing import Any
+from uuid import UUID
 
 import msgspec
 
 from ringhold.core.language.arguments import wrong_type
 from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
+from ringhold.core.language.subclasses import Exact
 
 from ...operations import Filter
 from ..schema.descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
@@ -141,6 +145,8 @@ class Translation:
     model: type
     array: FieldDescriptor | None = None
     is_negated: bool = False
+    is_as_written: bool = False
+    """Whether it may disregard what the model only reads: defaults, earlier names and other spellings."""
 
     def of_filter(self, given: Any) -> Any:
         if not isinstance(given, Mapping):
@@ -168,6 +174,8 @@ class Translation:
 
     def _steps_to(self, field: FieldDescriptor) -> list[Step]:
         """The steps of a field, with its default as an index has it. That may lie in the default of a parent."""
+        if self.is_as_written:
+            return [replace(each, names=each.names[:1], default=Default.NONE) for each in field.steps]
         return [
             replace(it, default=as_declared(it.default, field.kinds)) if it.has_default else it for it in field.steps
         ]
@@ -188,7 +196,12 @@ class Translation:
 
     def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         meant = in_declared_zone(field, name, meant_in_filter(field, name, given))
-        return stored_operand(field, meant, is_bound=name in BOUNDS)
+        stored = stored_operand(field, meant, is_bound=name in BOUNDS)
+        if not (self.is_as_written and isinstance(stored, dict)):
+            return stored
+        if isinstance(meant, int | float) and math.isfinite(meant) and Decimal not in field.classes:
+            return meant
+        return str(meant) if field.kinds in ([UUID], [Exact.date]) and type(meant) is field.kinds[0] else stored
 
     def _argument(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         if name in BOUNDS or name in ("$eq", "$ne", "$prefix"):

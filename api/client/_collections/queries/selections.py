@@ -9,6 +9,7 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 import json
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
@@ -68,6 +69,8 @@ from .operands import (
     on_the_clock,
 )
 from .orders import ModelOrder, condition_for_not_none, condition_for_value
+
+COMPARISONS = frozenset({"$eq", "$in", "$all", "$prefix", *ORDERS})
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """The errors of loading an object. pydantic passes the last three on from a validator."""
@@ -459,6 +462,8 @@ class IndexUse(msgspec.Struct, array_like=True, frozen=True):
     """The field whose `$ne: None` an index serves."""
     certain: Sequence[str] = ()
     """See `certain_paths`."""
+    as_written: Sequence[str] = ()
+    """The fields that a view's indexes have only as the model writes them, without defaults and other spellings."""
 
 
 class PlannedSelection:
@@ -508,7 +513,7 @@ class PlannedSelection:
         self.index_use = use
         self.assumed_indexes = tuple(sorted(set(use.assumed_ids)))
         texts = [text for each in use.indexes for text in each.filters]
-        if lookup is not None and use.indexes and not texts and not use.adds_shard_key:
+        if lookup is not None and use.indexes and not texts and not use.adds_shard_key and not use.as_written:
             check_case(model, lookup.field.path, lookup.value)
             self.filter = ModelFilter(model=model, given=written, lookup=lookup)
             return
@@ -522,6 +527,9 @@ class PlannedSelection:
         self.filter = ModelFilter(model=model, given=written, scope=scope, further=further, certain=use.certain)
         if shard:
             self.filter.narrow(Translation(model).of_filter(shard))
+        if self._keys.is_of_view and (use.as_written or any(paths_without_none(written))):
+            indexed = {path for each in use.indexes for path in each.fields}
+            self.filter.narrow(for_indexes(model, written, indexed, use.as_written))
         if any(descriptor_of(model, each).is_computed for each in self.order.paths):
             self.filter.require_current_computed()
         if use.not_none and use.not_none in paths_without_none(written):  # a page token can name any field
@@ -572,7 +580,7 @@ class PlannedSelection:
     @property
     def depends_on_indexes(self) -> bool:
         """Whether the indexes that the cluster has can allow a narrower filter."""
-        return self.filter.is_widened or bool(self._shard_indexes)
+        return self.filter.is_widened or bool(self._shard_indexes) or (self._keys.is_of_view and bool(self._given))
 
     def served_by(self, undeclared: Sequence[DeclaredIndex], listed: Sequence[DeclaredIndex]) -> "PlannedSelection":
         """The translation for the indexes that the cluster has `listed`, of which the model lacks the `undeclared`."""
@@ -607,6 +615,11 @@ class PlannedSelection:
     @property
     def may_use_index(self) -> bool:
         return bool(self.index_use.indexes) or self.index_use.adds_shard_key
+
+    def differs_as_written(self, path: str) -> bool:
+        """Whether the conditions on a field select other records if only what the model writes counts."""
+        usual, as_written = (for_indexes(self._model, self._given, [path], each) for each in ([], [path]))
+        return usual != as_written
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
@@ -664,8 +677,28 @@ class PlannedSelection:
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
         name = unused_name(name, {each.name for each in getattr(model, "__indexes__", ())})
+        if self._keys.is_of_view:
+            arguments = f"{json.dumps(name)}, fields={json.dumps(fields)}"
+            return f"On the view, call create_index({arguments}), or rebuild_index() with these fields if one exists."
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
+
+
+def for_indexes(
+    model: type, given: Mapping[str, Any], indexed: Collection[str], as_written: Collection[str]
+) -> Written:
+    """The conditions of a filter that an index of the `indexed` paths can serve, without any widening."""
+    parts: list[Written] = []
+    for name, condition in given.items():
+        if name in ("$and", "$or"):
+            parts.append({name: [for_indexes(model, each, indexed, as_written) for each in condition]})
+        elif name in indexed:
+            operators = operators_of(condition).items()
+            served = {it: each for it, each in operators if it in COMPARISONS or (it == "$ne" and each is None)}
+            with suppress(NotStored):
+                translation = Translation(model, is_as_written=name in as_written)
+                parts.append(translation.of_filter({name: served}) if served else {})
+    return all_of(parts)
 
 
 def selected_values(given: Mapping[str, Any]) -> Iterator[tuple[str, object]]:

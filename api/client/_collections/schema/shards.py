@@ -137,6 +137,9 @@ def text_of(value: Any) -> str:
 class CollectionKeys:
     """The keys of a collection without a shard key: any under its `prefix`. The methods raise ModelMismatch."""
 
+    is_of_view = False
+    """Whether they are those of a view, whose application creates the indexes itself."""
+
     def __init__(self, *, model: type, prefix: bytes, key_type: KeyType) -> None:
         self.model = model
         self.key_type = key_type

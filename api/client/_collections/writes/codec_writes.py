@@ -5,27 +5,49 @@ A codec's type need not be a model. A value is stored as it is given, with the s
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
-from ringhold.core.language.documents.json_values import encode_json, to_json_types
+import msgspec
+
+from ringhold.core.language.documents.json_values import encode_json, to_json_types, validated_model
 
 from ..._core.model_mismatch import ModelMismatch
-from ..schema.models import is_model, mismatch
+from ..schema.annotations import explained
+from ..schema.exact_decimals import reading_exact_decimals
+from ..schema.loading import load_model
+from ..schema.models import annotation_parts, is_model, mismatch
 from ..schema.objects import Path, converted_by_msgspec, differences
+from ..schema.pydantic_versions import check_pydantic_version
 from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 from .writer import ModelWriter, OnLoss, limited_value_depth
+
+
+def decoder_of(kind: Any) -> Callable[[bytes], Any]:
+    """A model is loaded as in a collection, because filters and patches judge a record by the object that it gives."""
+    with suppress(ImportError):  # a view can store the models of any pydantic 2, although it can't query them
+        if is_model(kind):
+            check_pydantic_version(kind)
+            return partial(load_model, kind)
+    try:
+        return reading_exact_decimals(kind, msgspec.json.Decoder(kind, dec_hook=validated_model).decode)
+    except NameError as error:
+        errors = (explained(error, each) for each in annotation_parts(kind) if is_model(each))
+        raise next((each for each in errors if each is not error), error) from None
 
 
 class CodecWriter(ModelWriter):
     """Encodes the values that `decode` reads as a `kind`. Raises ModelMismatch, and what `encode_json` raises."""
 
-    def __init__(self, *, kind: Any, on_loss: OnLoss, decode: Callable[[bytes], Any]) -> None:
+    def __init__(self, kind: Any, on_loss: OnLoss) -> None:
         super().__init__(kind, on_loss)
-        self._decode = decode
+        self.decode = decoder_of(kind)
 
     def load(self, text: bytes) -> Any:
         try:
-            return self._decode(text)
+            return self.decode(text)
+        except ModelMismatch:
+            raise
         except ValueError as error:
             raise mismatch(self.model, error) from error
 

@@ -18,13 +18,13 @@ import msgspec
 from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.core.language.arguments import check_str, python_scalars, to_bytes, wrong_type
-from ringhold.core.language.documents.edit_arguments import add_edit, given_edits
+from ringhold.core.language.documents.edit_arguments import add_edit, fill_new_ttl, given_edits
 from ringhold.core.language.documents.edits import EditKind, check_edits, edits_in
 from ringhold.core.language.subclasses import base_value
 from ringhold.core.language.values.paths import has_escaped_dot, member_named, next_member, written_names
 
 from ..._core.model_mismatch import ModelMismatch
-from ...operations import Patch
+from ...operations import Patch, checked_ttl_ms
 from ..schema.computed import stored_computed
 from ..schema.loading import load_model
 from ..schema.models import (
@@ -64,6 +64,31 @@ class PreparedPatch(Patch):
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.edits.CopyFrom(self.edits)
+        request.upsert = self.upsert
+        if self.ttl is not None:
+            request.ttl_ms = checked_ttl_ms(self.ttl)
+
+
+class Merge:
+    """A new value that is merged into the present dictionary as in a JSON Merge Patch, where None removes a key."""
+
+    def __init__(self, patch: Mapping[Any, Any]) -> None:
+        self.patch = patch
+
+    def applied(self, present: Any) -> Any:
+        if is_model(type(present)):
+            if self.patch:
+                raise ModelMismatch("a patch can't both remove keys of a dictionary and merge into its objects")
+            return present
+        merged = dict(present) if isinstance(present, Mapping) else {}
+        keys = {key_text(each): each for each in merged}
+        for name, value in self.patch.items():
+            key = keys.get(key_text(name), name)
+            if value is None:
+                merged.pop(key, None)
+            else:
+                merged[key] = Merge(value).applied(merged.get(key)) if isinstance(value, Mapping) else detached(value)
+        return merged
 
 
 def new_names(path: str) -> list[str]:
@@ -145,6 +170,17 @@ class ModelPatch:
     def _label(self, path: str) -> str:
         return f"{self._model.__name__}.{path}"
 
+    def operation(self, whole_key: bytes, ttl_s: float | None, keep_ttl: bool, **fields: Any) -> Patch | None:
+        """The operation by which the cluster patches an existing record, if any. `fields` are its further ones."""
+        # A plain merge is cheaper than edits, but can't restore the model's stored `forms`.
+        if keep_ttl and (parts := self.for_cluster()) is not None and not self.forms():
+            merge, sums = parts
+            return Patch(whole_key, merge, add=sums, literal_names=True, **fields)
+        if (edits := self.edits_for_cluster()) is None:
+            return None
+        fill_new_ttl(edits, ttl_s, keep_ttl)
+        return PreparedPatch(whole_key, edits=edits, **fields)
+
     def for_cluster(self) -> tuple[bytes, dict[str, Amount]] | None:
         """The `merge` and the `add` of `Client.patch`. None if they would not do the same as `applied_to`."""
         if self._edits or not all(is_plain_sum(self._steps[path][-1], by) for path, by in self._amounts.items()):
@@ -208,7 +244,7 @@ class ModelPatch:
             return None
         merge: dict[str, Any] = {}
         for path, value in self._changes.items():
-            if (text := plain_json(self._steps[path][-1], value)) is None:
+            if isinstance(value, Merge) or (text := plain_json(self._steps[path][-1], value)) is None:
                 return None
             merge = with_member(merge, self._steps[path], msgspec.Raw(text))
         return msgspec.json.encode(merge)
@@ -242,7 +278,7 @@ class ModelPatch:
         for path, steps in self._steps.items():
             place, present = self._located(record.value, path)
             record.note_patched(owners_of(record.value, place))
-            if path in self._edits:
+            if path in self._edits or isinstance(self._changes.get(path), Merge):
                 record.note_patched([present])
             elif not may_have_unknown(steps, present):
                 record.forget(steps)
@@ -254,10 +290,10 @@ class ModelPatch:
 
     def _new_value(self, loaded: Any, path: str, place: Path, present: Any) -> Any:
         """What the patch gives a field, before validation. `place` and `present` are from `_located`."""
-        if path in self._changes:
-            return detached(self._changes[path])
         field = self._steps[path][-1]
         lacks_parent = len(place) < len(self._steps[path])
+        if path in self._changes:
+            return changed_value(self._changes[path], default_of(field) if lacks_parent else present)
         if path in self._amounts:
             return self._sum(path, field.default if lacks_parent else present)
         old = default_of(field) if lacks_parent else present
@@ -285,7 +321,7 @@ class ModelPatch:
                 continue
             named = [replace(each, stored_name=argument_name(each)) for each in steps]
             if path in self._changes:
-                arguments = with_member(arguments, named, detached(self._changes[path]))
+                arguments = with_member(arguments, named, changed_value(self._changes[path], default_of(field)))
             elif field.is_required and path in self._edits:
                 first_edits.add(path)
                 if (first := self._edits[path].applied(None)) is not None:
@@ -360,6 +396,10 @@ class ModelPatch:
         except decimal.DecimalException:
             raise ModelMismatch(f"the sum in {self._label(path)} has no exact value", path) from None
         return total if Decimal in kinds and not isinstance(start, float) else float(total)
+
+
+def changed_value(change: object, present: object) -> Any:
+    return change.applied(present) if isinstance(change, Merge) else detached(change)
 
 
 def holds_objects(field: ModelField) -> bool:

@@ -5,7 +5,7 @@ Only then are known features, such as excluded fields, serializers and secrets, 
 """
 
 import math
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import Any, Literal, TypeAlias, get_args, get_origin
@@ -13,7 +13,6 @@ from typing import Any, Literal, TypeAlias, get_args, get_origin
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.core.language.arguments import DICT_TYPES, check_str
 from ringhold.core.language.documents.json_values import INFINITY, missing_values_in
-from ringhold.core.language.documents.untyped_json import limited_patch_depth
 
 from ..._core.model_mismatch import ModelMismatch
 from ..schema.loading import load_model, with_computed
@@ -21,7 +20,6 @@ from ..schema.models import (
     ModelField,
     annotation_parts,
     has_serializer,
-    is_attrs,
     is_model,
     is_pydantic,
     is_unset,
@@ -43,8 +41,7 @@ from ..schema.objects import (
     is_same,
     members,
 )
-from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord, snapshot_of
-from ..unknown_fields.object_snapshots import ARRAYS
+from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 
 OnLoss: TypeAlias = Literal["refuse", "allow"]
 """What a write does if it would lose a value, such as that of an excluded field."""
@@ -100,23 +97,6 @@ class ModelWriter:
         text = self.checked(value, partial(record.updated, index_entries=index_entries), over=record)
         self.check_unknown_fields(key, record)
         return text
-
-    @limited_patch_depth()
-    def check_merge(self, merge: object) -> None:
-        """Raises for a merge patch with objects of models, because only the record shows their unknown fields."""
-        for path, value in objects_in(merge):
-            if not isinstance(value, ARRAYS):
-                problem = (
-                    "the patch of a view merges an object into the stored one, whose other fields it would inherit. "
-                    "To replace it, use update() or a collection. To change some fields, give them as a dict"
-                )
-                raise unfit(self.model, dotted(path), problem)
-            if not self.allows_loss:
-                problem = (
-                    "the patch of a view replaces a list without reading it, and would erase the fields of its objects "
-                    'that the model lacks. Use update() or a collection, or pass on_loss="allow"'
-                )
-                raise unfit(self.model, dotted(path), problem)
 
     def check_unknown_fields(self, key: bytes, record: LoadedRecord) -> None:
         """Raises if the writes over a record may have lost unknown fields, unless that is allowed."""
@@ -266,15 +246,6 @@ def declared_loss(model: Any, loaded: Any, difference: ObjectDifference) -> str 
     if any(each is not None and has_serializer(each) for each in fields):
         reason = "its serializer drops a part of it"
     return EXCLUDED if any(each is not None and each.is_excluded for each in fields) else reason
-
-
-def objects_in(merge: object, path: Path = ()) -> Iterator[tuple[Path, Any]]:
-    """The members of a merge patch that are objects of models or arrays with some, rather than plain JSON."""
-    if isinstance(merge, Mapping):
-        for name, each in merge.items():
-            yield from objects_in(each, (*path, name))
-    elif path and any(is_model(type(it.value)) or is_attrs(type(it.value)) for it in snapshot_of(merge, set()).walk()):
-        yield path, merge
 
 
 def is_only_the_kind_of_array(difference: ObjectDifference) -> bool:

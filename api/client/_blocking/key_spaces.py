@@ -1,0 +1,337 @@
+# Written by `make client` from _async/key_spaces.py: change that module instead.
+"""A *key space* is what a view or a collection knows about its records: their keys, their values and their fields.
+
+The public classes are facades that leave every such decision to their key space. The one in this module serves the
+codecs without a type, whose filters and patches the nodes take as they are. The object mapper has the others.
+
+A *whole key* includes the prefix of the space. Ranges of keys are given as whole keys too.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Generic, cast
+
+from ringhold.core.language.arguments import Duration, Text, check_bool, to_bytes
+from ringhold.core.language.documents.json_values import encode_json
+from ringhold.core.language.keys import prefix_end
+
+from ...errors import InvalidRequest, Reason, format_key
+from .._core import wire
+from .._core.call_rules import check_no_wildcard
+from .._core.model_mismatch import ModelMismatch
+from .._core.value_codecs import (
+    CODECS,
+    Codec,
+    Decoded,
+    decode_json,
+    decoded_record,
+    decoded_results,
+    encoded_for,
+    may_lose_digits,
+    writer_of,
+)
+from ..operations import (
+    OPERATIONS,
+    Compare,
+    CompareField,
+    CompareNumber,
+    Filter,
+    Increment,
+    Patch,
+    Set,
+)
+from ..results import Key, Match, Record, ValueCount
+from .diagnostics import diagnostics_of, lookup_diagnostics
+from .iterators import Matches, Results
+from .paging import all_pages, value_counts
+from .queries import Query, stored_source_of
+from .sender import sender_of
+
+if TYPE_CHECKING:
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from .._collections.unknown_fields import GivenObject
+    from .client import Client
+    from .transaction_queries import TransactionSelection
+
+Options = Mapping[str, Any]
+"""The keyword arguments of a public method, which the client checks."""
+
+IndexForm = tuple[Iterable[str] | None, Filter | None]
+"""The fields and the filter of an index."""
+
+STORED_AS_GIVEN = (CODECS["bytes"], CODECS["text"], CODECS["json"])
+"""The codecs whose values show what the nodes read in them."""
+
+
+class KeySpace(Generic[Decoded, Key]):
+    """The records under a `prefix`. Methods with the name of a public one work like it, and report own keys."""
+
+    keeps_unknown_fields = False
+    """Whether `encoded` needs the stored value, so that a `set` with `if_version` must read it."""
+
+    def __init__(self, *, client: "Client", prefix: bytes, codec: Codec[Decoded]) -> None:
+        self.client = client
+        self.prefix = prefix
+        self.codec = codec
+
+    # Keys and values
+
+    def key(self, key: Any) -> bytes:
+        return self.prefix + to_bytes("key", key)
+
+    def whole_prefix(self, prefix: Text) -> bytes:
+        return self.prefix + to_bytes("prefix", prefix)
+
+    def whole_range(self, given: Options) -> dict[str, Any]:
+        """Returns the options with their prefix or bounds as whole keys."""
+        options = dict(given)
+        if (after := options.pop("after", None)) is not None:
+            options["start"] = wire.start_of(options.get("start"), after)
+        prefix, start, end = options.get("prefix"), options.get("start"), options.get("end")
+        if prefix is not None or (start is None and end is None):
+            options["prefix"] = self.whole_prefix(b"" if prefix is None else prefix)
+        else:
+            options["start"] = self.prefix + to_bytes("key", b"" if start is None else start)
+            options["end"] = prefix_end(self.prefix) or None if end is None else self.prefix + to_bytes("key", end)
+        return options
+
+    def loaded(self, whole_key: bytes, stored: bytes) -> Decoded:
+        try:
+            return self.codec.decode(stored)
+        except ValueError as error:
+            error.add_note(f"in the value of {format_key(whole_key)}")
+            raise
+        except RecursionError:
+            raise ValueError(f"the value of {format_key(whole_key)} is nested too deeply to be decoded") from None
+
+    def decoded(self, record: Record[Any]) -> Record[Decoded, Key]:
+        return decoded_record(record, record.key.removeprefix(self.prefix), self.loaded(record.key, record.value))
+
+    def decoded_after_patch(self, record: Record) -> Record[Decoded, Key]:
+        try:
+            return self.decoded(record)
+        except ValueError as error:
+            error.add_note(f"the patch has been applied, with version {record.version}")
+            raise
+
+    def remembered(self, stored: bytes, value: Decoded, earlier: "Sequence[GivenObject]" = ()) -> "list[GivenObject]":
+        """Returns what `encoded` needs to recognize the parts of a value after the application has edited it."""
+        has_digits = self.codec == CODECS["json"] and (bool(earlier) or may_lose_digits(stored))
+        if not has_digits and not self.keeps_unknown_fields:
+            return []
+        from .._collections.unknown_fields import remembered
+
+        return remembered(stored, value, earlier)
+
+    def encoded(
+        self, whole_key: bytes, value: Decoded, stored: bytes | None = None, given: "Sequence[GivenObject]" = ()
+    ) -> bytes:
+        """Returns the bytes of a value. JSON keeps the parts of a `stored` value that have not changed."""
+        if type(value) is Record:
+            raise TypeError("the value is a whole Record, with its key and version: pass its `value`")
+        encoded = encoded_for(self.codec.encode, whole_key, value)
+        if stored is None or self.codec != CODECS["json"]:
+            return encoded
+        try:
+            is_lossless = encode_json(decode_json(stored)) == stored
+            if is_lossless and not any(each.may_exceed(stored) for each in given):  # the usual case
+                return encoded
+            from .._collections.writes.codec_writes import (
+                with_stored_digits,  # most applications never need these modules
+            )
+
+            return with_stored_digits(whole_key, stored, value, given, decode_json)
+        except ModelMismatch:
+            raise
+        except ValueError, RecursionError:
+            return encoded  # a value that does not decode is replaced
+
+    def before_write(self, *whole_keys: bytes) -> None:
+        """Raises if these records must not be stored yet. Only a collection has something to check."""
+
+    def whole_operation(self, operation: Any) -> Any:
+        """Returns an operation or a comparison with its whole key and stored form. The client refuses other objects."""
+        if isinstance(operation, Set) or (isinstance(operation, Compare) and operation.value is not None):
+            whole_key = self.key(operation.key)
+            return replace(operation, key=whole_key, value=self.encoded(whole_key, cast("Decoded", operation.value)))
+        if isinstance(operation, Patch):
+            self.check_patches()
+        elif isinstance(operation, CompareField):
+            self.check_fields("CompareField", Reason.CONDITION_INVALID)
+        elif isinstance(operation, Increment | CompareNumber):
+            self.check_numbers()
+        if isinstance(operation, (*OPERATIONS, Compare, CompareNumber, CompareField)):
+            return replace(operation, key=self.key(operation.key))
+        return operation
+
+    def conditional_operation(self, operation: Any) -> Any:
+        """Like `whole_operation`, for a part of `transact`."""
+        return self.whole_operation(operation)
+
+    def check_comparisons(self, comparisons: Sequence[Any], timeout: Duration | None) -> None:
+        """Raises if the nodes would judge one of the application's comparisons differently from its loaded value."""
+
+    def batch(self, whole: Sequence[Any], request_id: bytes | None, timeout: Duration | None) -> list[Any]:
+        """Executes the results of `whole_operation`, and returns errors in place of results."""
+        if stored_keys := [each.key for each in whole if isinstance(each, Set)]:
+            self.before_write(*stored_keys)
+        results = self.client.batch(whole, request_id=request_id, timeout=timeout, raise_on_error=False)
+        return decoded_results(results, self.decoded)
+
+    # What the nodes may read in a value
+
+    def check_fields(self, use: str, reason: Reason = Reason.QUERY_INVALID) -> None:
+        """Refuses a `use` of JSON fields, unless they are those of the decoded values."""
+        if self.codec not in STORED_AS_GIVEN:
+            raise self._unreadable(f"{use} reads the fields of JSON", reason, "json")
+
+    def check_patches(self) -> None:
+        self.check_fields("a patch", Reason.PATCH_INVALID)
+
+    def check_numbers(self) -> None:
+        if self.codec not in STORED_AS_GIVEN and writer_of(self.codec) is None:
+            raise self._unreadable("the nodes store and read a number as its digits", Reason.ARGUMENT_INVALID, "text")
+
+    def _unreadable(self, problem: str, reason: Reason, way_out: str) -> InvalidRequest:
+        name = '"msgpack"' if self.codec is CODECS["msgpack"] else "a custom one"
+        remedy = f'If the records are stored so, make this call on with_codec("{way_out}")'
+        return InvalidRequest(reason, f"{problem}, and the codec of this view is {name}. {remedy}")
+
+    def checked(self, options: Options) -> Any:
+        """Returns the options of a read, after refusing those that use fields which the nodes can't read."""
+        if options.get("filter") not in (None, {}, "{}"):
+            self.check_fields("a filter", Reason.FILTER_INVALID)
+        if options.get("order_by"):
+            self.check_fields("order_by")
+        if options.get("fields") is not None:
+            self.check_fields("a projection")
+        return options
+
+    def index_forms(self, fields: Iterable[str] | None, filter: Filter | None) -> list[IndexForm]:
+        """Returns the definition of a new index, followed by those that an existing index may keep."""
+        if fields is not None or filter:
+            self.check_fields("an index", Reason.ARGUMENT_INVALID)
+        return [(fields, filter)]
+
+    # Patches
+
+    def patched(self, record: Record, changes: Any, edits: Options, given: "Sequence[GivenObject]" = ()) -> bytes:
+        """Returns the value that `patch` makes of a record that the client has read."""
+        from .._core.record_changes import patched_value
+
+        self.check_patches()
+        return patched_value(record.value, Patch(record.key, changes, **edits))
+
+    def upserted(self, whole_key: bytes, changes: Any, edits: Options) -> bytes:
+        """Returns the value that `patch` with `upsert` gives a missing record."""
+        return self.patched(Record(whole_key, b"{}", 0, 0, {}), changes, edits)
+
+    def patch(self, key: Any, changes: Any, return_record: bool, options: Options) -> int | Record[Decoded, Key]:
+        self.check_patches()
+        if not check_bool("return_record", return_record):
+            return self.client.patch(self.key(key), changes, **options)
+        return self.decoded_after_patch(self.client.patch(self.key(key), changes, return_record=True, **options))
+
+    def patch_matches(self, filter: Filter, changes: Any, options: Any) -> int:
+        from .match_patches import patch_matches
+
+        self.check_patches()
+        return patch_matches(self.client, filter, changes, options, self.prefix)
+
+    # Ranges of keys
+
+    def scan(self, options: Options, *, keys_only: bool) -> Results[Any]:
+        results = self.client.scan(keys_only=keys_only, **self.whole_range(self.checked(options)))
+        return results._converted((lambda key: key.removeprefix(self.prefix)) if keys_only else self.decoded)
+
+    def count(self, options: Options) -> int:
+        return self.client.count(**self.whole_range(self.checked(options)))
+
+    def delete_range(self, options: Options, *, dry_run: bool) -> int:
+        return self.client.delete_range(dry_run=dry_run, **self.range_to_delete(self.checked(options), dry_run))
+
+    def range_to_delete(self, options: Options, dry_run: bool) -> dict[str, Any]:
+        """Like `whole_range`. The range is checked first, because the prefix would fill in a missing one."""
+        check_no_wildcard(options.get("prefix"))
+        wire.delete_range_request(options.get("prefix"), options.get("start"), options.get("end"), dry_run)
+        return self.whole_range(options)
+
+    # Queries
+
+    def query(self, filter: Filter | None, options: Options) -> Query[Record[Decoded, Key]]:
+        whole = self.checked({**options, "filter": filter, "prefix": self.whole_prefix(options.get("prefix", b""))})
+        return Query(stored_source_of(self.client.query(**whole)).for_view(self))
+
+    def transaction_selection(self, filter: Filter | None, options: Options) -> "TransactionSelection":
+        """Returns a query of a transaction in the terms of the nodes."""
+        from .._core.query_pages import criteria_of, query_request
+        from .transaction_queries import TransactionSelection
+
+        self.checked({**options, "filter": filter})
+        criteria = criteria_of(filter, self.whole_prefix(options["prefix"]), options["hash_tag"], options["allow_scan"])
+        request = query_request(criteria, options["order_by"], None)
+        diagnostics = diagnostics_of(self.client, request.criteria, options["timeout"])
+        return TransactionSelection(request=request, converter=lambda: self.decoded, diagnostics=diagnostics)
+
+    def aggregate(self, measures: "Measures", options: Options) -> "Aggregate":
+        self.check_aggregate(measures, options.get("group_by", ()))
+        whole = self.checked({**options, "prefix": self.whole_prefix(options.get("prefix", b""))})
+        return self.client.aggregate(measures, **whole)
+
+    def check_aggregate(self, measures: "Measures", group_by: str | Sequence[str]) -> None:
+        from ringhold.core.language.aggregates.notation import NamedAggregation
+
+        asked = NamedAggregation.parse(measures, group_by, skip_invalid=False).aggregation
+        if asked.group_by or asked.measures:
+            self.check_fields("an aggregate")
+
+    # Lookups in an index of the cluster, which may also have the records of other prefixes
+
+    def find(self, name: str, value: Any, given: Options) -> Matches[Any]:
+        options = dict(self.checked(given))
+        token = options.pop("page_token", None)
+        matches = self.client.find(name, value, with_records=True, **options)
+        if matches._diagnostics is not None:
+            matches._diagnostics.scope = matches._diagnostics.scope._replace(prefix=self.prefix)
+        return matches._within(self.prefix, token, self.decoded_match)
+
+    def decoded_match(self, match: Match) -> Match[Any]:
+        record: Any = self.decoded(match.record)
+        return Match(record.key, match.index_value, record, match.stale, match.behind_ms)
+
+    def count_matches(self, name: str, value: Any, given: Options) -> int:
+        options = self.checked(given)
+        if not self.prefix:
+            return self.client.count_matches(name, value, **options)
+        request = wire.options_request(name, value, options)
+        request.count_only = True
+        request.counted_prefix = self.prefix
+        count = 0
+        for page in all_pages(sender_of(self.client), request, options.get("timeout")):
+            count += page.count
+        lookup_diagnostics(self.client, name, value, self.prefix, **options).after_count(count, page)
+        return count
+
+    def count_by_value(self, name: str, value: Any, given: Options) -> list[ValueCount]:
+        options = self.checked(given)
+        if not self.prefix:
+            return self.client.count_by_value(name, value, **options)
+        request = wire.options_request(name, value, options)
+        request.count_by_value = True
+        request.counted_prefix = self.prefix
+        first = sender_of(self.client).bulk_read(request, options.get("timeout"))
+        counted = value_counts(self._counted_pages(first, request, options))
+        lookup_diagnostics(self.client, name, value, self.prefix, **options).after_count(counted, first)
+        return counted
+
+    def _counted_pages(self, page: Any, request: Any, options: Options) -> Iterator[Any]:
+        yield page
+        while page.next_page_token:
+            request.page_token = page.next_page_token
+            page = sender_of(self.client).bulk_read(request, options.get("timeout"))
+            yield page
+
+    def delete_matches(self, name: str, value: Any, options: Options) -> int:
+        return self.client.delete_matches(name, value, key_prefix=self.prefix, **self.checked(options))

@@ -1,0 +1,484 @@
+"""The key spaces of views with `Codec.json(kind)`. See docs/guide/records.md.
+
+If the kind is a model, the view runs the code of collections, after view_notation.py has rewritten its arguments.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from copy import copy
+from dataclasses import dataclass
+from dataclasses import fields as dataclass_fields
+from functools import cached_property, partial
+from itertools import groupby
+from types import NoneType
+from typing import TYPE_CHECKING, Any, Literal, Self, get_origin
+from uuid import UUID
+
+import msgspec
+from typing_extensions import is_typeddict
+
+from ringhold.api.errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
+from ringhold.core.language.arguments import Duration, Text
+from ringhold.core.language.documents.relations import field_relates
+from ringhold.core.language.subclasses import Exact
+from ringhold.core.language.values.paths import names_of
+
+from ..._async.iterators import AsyncMatches
+from ..._async.key_spaces import AsyncKeySpace, IndexForm, Options
+from ..._async.queries import AsyncQuery
+from ..._async.sender import sender_of
+from ..._async.transaction_queries import TransactionSelection
+from ..._core.declared_indexes import DeclaredIndex, definition_of, field_texts
+from ..._core.model_mismatch import ModelMismatch
+from ..._core.outside_calls import running
+from ..._core.record_changes import patched_value
+from ..._core.value_codecs import CODECS, Codec, Model, writer_of
+from ..._core.wire import CheckedFilter, cluster_delete_request
+from ...operations import (
+    EDIT_NAMES,
+    AggregateOptions,
+    CompareField,
+    Filter,
+    JsonOperand,
+    Patch,
+    QueryOptions,
+    branch_of,
+    relation_of,
+)
+from ...results import Match, Record, ValueCount
+from ..indexes.definitions import is_number
+from ..options import check_options
+from ..queries.filters import stored_filter, text_of
+from ..queries.operands import meant_by, stored_operand
+from ..queries.selections import ModelFilter, PlannedSelection, indexed_fields
+from ..schema.descriptors import ABSENT, PRESENT, FieldDescriptor, Written, descriptor_of
+from ..schema.keys import KeyType
+from ..schema.loading import load_model
+from ..schema.models import alternatives, annotation_parts, check_is_object, is_model, model_fields, parsed
+from ..schema.objects import is_same
+from ..schema.pydantic_versions import check_pydantic_version
+from ..schema.shards import CollectionKeys
+from ..unknown_fields import GivenObject
+from ..view_notation import (
+    ViewAggregation,
+    field_at,
+    index_field,
+    merge_members,
+    own_filter,
+    own_order,
+    view_patch,
+)
+from ..writes.patches import ModelPatch
+from ..writes.writer import ModelWriter
+from .collection_indexes import AsyncCollectionIndexes
+from .collection_matches import count_tested, count_values, delete_selected, open_filtered, records_of, selected_entries
+from .model_spaces import CONDITIONS, AsyncModelSpace, ttl_options
+
+if TYPE_CHECKING:
+    from ringhold.core.language.aggregates.notation import Measures
+    from ringhold.core.language.aggregates.results import Aggregate
+
+    from ..._async.client import AsyncClient
+
+JSON_TYPES = (Any, object, dict, list, str, int, float, bool, NoneType, Literal)
+RELATIONS = {"<": "$lt", "<=": "$lte", ">": "$gt", ">=": "$gte", "==": "$eq", "!=": "$ne"}
+AS_STORED = 'To work with what is stored, make this call on with_codec("json")'
+
+
+def typed_space_of(client: "AsyncClient", prefix: bytes, codec: Codec[Model]) -> AsyncKeySpace[Model]:
+    writer = writer_of(codec)
+    assert writer is not None
+    kinds = [each for each in alternatives(writer.model) if each is not NoneType]
+    if len(kinds) == 1 and is_model(kinds[0]):
+        return AsyncModelViewSpace(client=client, prefix=prefix, codec=codec, model=kinds[0])
+    return AsyncTypedSpace(client=client, prefix=prefix, codec=codec)
+
+
+class AsyncTypedSpace(AsyncKeySpace[Model]):
+    """The values of any type. The nodes may read their fields only if loading converts none of them."""
+
+    keeps_unknown_fields = True
+
+    @property
+    def _codec_writer(self) -> ModelWriter:
+        writer = writer_of(self.codec)
+        assert writer is not None
+        return writer
+
+    def encoded(
+        self, whole_key: bytes, value: Model, stored: bytes | None = None, given: Sequence[GivenObject] = ()
+    ) -> bytes:
+        if stored is None:
+            return super().encoded(whole_key, value)
+        return self._codec_writer.encode_over(whole_key, stored, value, given)
+
+    def check_fields(self, use: str, reason: Reason = Reason.QUERY_INVALID) -> None:
+        if not is_plain_json(kind := self._codec_writer.model):
+            raise ModelMismatch(f"{use} needs the codec of one model, or of plain JSON, and not {kind}. {AS_STORED}")
+
+    def check_patches(self) -> None:
+        if (kind := self._codec_writer.model) not in (Any, object, dict, dict[str, Any], dict[str, object]):
+            raise ModelMismatch(f"a patch could leave a value that is no {kind}: use update(). {AS_STORED}")
+
+
+@dataclass(frozen=True, slots=True)
+class LoadedPatch:
+    """A patch in a batch for which the client must load the record."""
+
+    given: Patch
+
+
+class ViewKeys(CollectionKeys):
+    is_of_view = True
+
+
+class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes]):
+    """The objects of one `model`. It stores them as its codec does, and enforces none of the model's indexes."""
+
+    def __init__(self, *, client: "AsyncClient", prefix: bytes, codec: Codec[Model], model: type) -> None:
+        super().__init__(client=client, prefix=prefix, codec=codec)
+        self.keys = ViewKeys(model=model, prefix=prefix, key_type=KeyType(bytes))
+
+    @cached_property
+    def indexes(self) -> AsyncCollectionIndexes:  # type: ignore[override]
+        return AsyncViewIndexes(client=self.client, keys=self.keys, index_prefix="")
+
+    @cached_property
+    def model(self) -> type:
+        """The model, for a call that uses its fields. Other calls also take a model that no collection does."""
+        check_pydantic_version(self.keys.model)
+        check_is_object(self.keys.model)
+        return self.keys.model
+
+    def _within(self, prefix: Text) -> Self:
+        """The same space, with queries that select only the keys under a further prefix."""
+        if (whole := self.whole_prefix(prefix)) == self.prefix:
+            return self
+        space = copy(self)
+        vars(space).pop("indexes", None)
+        space.keys = copy(self.keys)
+        space.keys.indexed_prefix = whole
+        return space
+
+    def _own(self, filter: Filter | None) -> Any:
+        return None if filter is None else own_filter(self.model, filter)
+
+    def filter_of(self, given: Filter | None) -> ModelFilter:
+        return super().filter_of(self._own(given))
+
+    def patch_of(self, changes: Any, edits: Options) -> ModelPatch:
+        return view_patch(
+            ModelWriter(self.model, "allow" if self._codec_writer.allows_loss else "refuse"), changes, edits
+        )
+
+    def aggregation_of(self, **arguments: Any) -> ViewAggregation:
+        return ViewAggregation(model=self.model, **arguments)
+
+    def checked(self, options: Options) -> Any:
+        """Translates the filter of a lookup for the nodes."""
+        refuse_projection(self.keys.model, options)
+        if isinstance(given := options.get("filter"), CheckedFilter | None):  # it has been translated
+            return options
+        return {**options, "filter": self.filter_of(given).sent}
+
+    def index_forms(self, fields: Iterable[str] | None, filter: Filter | None) -> list[IndexForm]:
+        """An index of an earlier release lacks the model's defaults, and has the filter as it was given."""
+        texts = None if fields is None else field_texts(fields)
+        best, plain = (
+            texts and [index_field(self.model, each, with_old_records=flag) for each in texts] for flag in (True, False)
+        )
+        stored = stored_filter(self.model, self._own(filter)) if filter else filter
+        return [(best, stored), (plain, stored), *([(plain, filter)] if filter else [])]
+
+    def range_to_delete(self, options: Options, dry_run: bool) -> dict[str, Any]:
+        """Refuses all keys of the cluster, as the client would if the nodes could evaluate the filter."""
+        whole = super().range_to_delete(options, dry_run)
+        cluster_delete_request(*map(whole.get, ("prefix", "start", "end")), whole_cluster=False, dry_run=dry_run)
+        return whole
+
+    # Queries
+
+    def query(self, filter: Filter | None, options: Options) -> AsyncQuery[Record[Model]]:
+        given = dict(options)
+        space = self._within(given.pop("prefix"))
+        check_options(given, QueryOptions.__optional_keys__)
+        refuse_projection(self.keys.model, given)
+        return AsyncModelSpace.query(space, self._own(filter), self._with_own_order(given))
+
+    def _with_own_order(self, options: Options) -> Options:
+        return (
+            {**options, "order_by": own_order(self.model, options["order_by"])} if options.get("order_by") else options
+        )
+
+    def transaction_selection(self, filter: Filter | None, options: Options) -> TransactionSelection:
+        space, rest = self._within(options["prefix"]), {**self._with_own_order(options), "prefix": b""}
+        return AsyncModelSpace.transaction_selection(space, self._own(filter), rest)
+
+    async def aggregate(self, measures: "Measures", options: Options) -> "Aggregate":
+        check_options(options, AggregateOptions.__optional_keys__)
+        space = self._within(options.get("prefix", b""))
+        return await space.aggregate_objects(measures, self._own(options.get("filter")), options)
+
+    async def patch_matches(self, filter: Filter, changes: Any, options: Any) -> int:
+        space = self._within(options.get("prefix", b""))
+        return await space.patch_objects(self._own(filter), changes, {**options, "prefix": b""})
+
+    # Lookups. The index selects by its own entries, and only the filter is about the objects.
+
+    def find(self, name: str, value: Any, given: Options) -> AsyncMatches[Any]:
+        wanted = self.filter_of(given.get("filter"))
+        matches = open_filtered(wanted, partial(super().find, name, value, {**given, "filter": wanted.sent}))
+
+        def tested(match: Match) -> Match[Any] | None:
+            found = self.decoded_match(match)
+            return found if wanted.holds_for(found.record.value, match.record) else None
+
+        if wanted.checks_objects:
+            matches._converted(tested)
+        return matches
+
+    def _lookup(self, name: str, value: Any, options: Options) -> tuple[dict[str, Any], ModelFilter]:
+        """Returns the client's arguments for the candidates of a lookup, and the test of their objects."""
+        wanted = self.filter_of(options.get("filter"))
+        return {**options, "name": name, "value": value, "filter": wanted.sent}, wanted
+
+    async def count_matches(self, name: str, value: Any, given: Options) -> int:
+        query, wanted = self._lookup(name, value, given)
+        count = partial(self.client.namespace(self.prefix, require_separator=False).count_matches, **query)
+        if wanted.is_plain:
+            return await count()
+        entries = partial(selected_entries, self.client, False, query, self.prefix)
+        return await count_tested(wanted, lambda text: count(filter=text), lambda: records_of(entries()))
+
+    async def count_by_value(self, name: str, value: Any, given: Options) -> list[ValueCount]:
+        query, wanted = self._lookup(name, value, given)
+        count = partial(self.client.namespace(self.prefix, require_separator=False).count_by_value, **query)
+        if wanted.is_plain:
+            return await count()
+        return await count_values(
+            partial(selected_entries, self.client, False, query, self.prefix), value, wanted, count
+        )
+
+    async def delete_matches(self, name: str, value: Any, options: Options) -> int:
+        query, wanted = self._lookup(name, value, options)
+        wanted.check_for_changes()
+        if wanted.is_plain:
+            return await self.client.delete_matches(key_prefix=self.prefix, **query)
+        # The nodes refuse a wrong index. A record that has changed may have left it, and is up to the next pass.
+        await self.client.delete_matches(key_prefix=self.prefix, **{**query, "dry_run": True})
+
+        def is_meant(found: Record, present: Record) -> bool:
+            return found.version == present.version and wanted.matches(present)
+
+        return await delete_selected(self.client, self.prefix, query, wanted, is_meant, can_move=True)
+
+    # Operations that the cluster executes without the model
+
+    async def patch(self, key: Any, changes: Any, return_record: bool, options: Options) -> int | Record[Model]:
+        given = dict(options)
+        timeout = given.pop("timeout", None)
+        operation = Patch(key, changes, **given)  # refuses an unknown option
+        if operation.request_id is None and operation.anchor is None:
+            return await super().patch(key, changes, return_record, options)
+        sender = sender_of(self.client)
+        done = await sender.run(sender.core.patch(self._for_cluster(operation), timeout, return_record))
+        return self.decoded_after_patch(done) if isinstance(done, Record) else done
+
+    def whole_operation(self, operation: Any) -> Any:
+        if isinstance(operation, Patch):
+            has_id = operation.request_id is not None or operation.anchor is not None
+            return self._for_cluster(operation) if has_id else self._whole_patch(operation) or LoadedPatch(operation)
+        if isinstance(operation, CompareField):
+            return self._whole_comparison(operation)
+        return super().whole_operation(operation)
+
+    def conditional_operation(self, operation: Any) -> Any:
+        """A conditional transaction has one codec for all its keys, so it may name the fields of other records."""
+        if isinstance(operation, Patch | CompareField) and self._is_foreign(operation):
+            return AsyncKeySpace(client=self.client, prefix=self.prefix, codec=CODECS["json"]).whole_operation(
+                operation
+            )
+        return self._for_cluster(operation) if isinstance(operation, Patch) else self.whole_operation(operation)
+
+    async def batch(self, whole: Sequence[Any], request_id: bytes | None, timeout: Duration | None) -> list[Any]:
+        """Sends the other operations in the parts between the patches that need their records."""
+        if request_id is not None:
+            whole = [self._for_cluster(each.given) if isinstance(each, LoadedPatch) else each for each in whole]
+        if not any(isinstance(each, LoadedPatch) for each in whole):
+            return await super().batch(whole, request_id, timeout)
+        branch_of(each for each in whole if not isinstance(each, LoadedPatch))  # checks them before any is applied
+        results: list[Any] = []
+        for is_loaded, group in groupby(whole, lambda each: isinstance(each, LoadedPatch)):
+            if is_loaded:
+                results += [await self._patch_result(each.given, timeout) for each in group]
+                continue
+            part = list(group)
+            try:
+                results += await super().batch(part, None, timeout)
+            except RingholdError as error:  # none of this part was applied, but earlier ones may be
+                results += [error] * len(part)
+        return results
+
+    async def _patch_result(self, given: Patch, timeout: Duration | None) -> Any:
+        try:
+            return await super().patch(given.key, given.merge, False, {**options_of(given), "timeout": timeout})
+        except RingholdError as error:
+            return error
+        except ModelMismatch as error:
+            return InvalidRequest(Reason.PATCH_INVALID, str(error))
+
+    def _is_foreign(self, operation: Patch | CompareField) -> bool:
+        """Whether an operation names only fields that the model ignores, so that it can't change an object."""
+        if isinstance(operation, CompareField):
+            return not self._has_field(names_of(relation_of(operation).field)[0])
+        edited = [names_of(path)[0] for name in EDIT_NAMES for path in getattr(operation, name) or ()]
+        names = [*merge_members(operation.merge), *edited]
+        return bool(names) and not any(map(self._has_field, names)) and ignores_unknown_fields(self.model)
+
+    def _has_field(self, name: str) -> bool:
+        return field_at(self.model, (name,)) is not None
+
+    def _for_cluster(self, given: Patch) -> Patch:
+        if (operation := self._whole_patch(given)) is None:
+            raise ModelMismatch(
+                f"only the client can check this patch of {self.model.__name__}, so it can't be part of transact() or "
+                f"have a request_id: use transaction(), or patch() and resolve(). {AS_STORED}"
+            )
+        return operation
+
+    def _whole_patch(self, given: Patch) -> Patch | None:
+        """The operation that the cluster can execute without the model, if there is one."""
+        patch = self.patch_of(given.merge, options := options_of(given))
+        ttl_s, keep_ttl, upsert = ttl_options(options)
+        kept = {name: options[name] for name in (*CONDITIONS, "request_id", "anchor", "upsert")}
+        operation = patch.operation(self.key(given.key), ttl_s, keep_ttl, ttl=given.ttl if keep_ttl else None, **kept)
+        return None if operation is None or (upsert and not self._creates_alike(operation, patch)) else operation
+
+    def _creates_alike(self, operation: Patch, patch: ModelPatch) -> bool:
+        """Whether the cluster's upsert, which starts from an empty object, creates what the model's would."""
+        meant = load_model(self.model, patch.created(self.prefix))
+        try:
+            return is_same(meant, load_model(self.model, patched_value(b"{}", operation)))
+        except Conflict, ModelMismatch:
+            return False
+
+    def _whole_comparison(self, given: CompareField) -> CompareField:
+        field = self._compared_field(given)
+        operand = stored_operand(field, meant_by(field, given.operand), is_bound=given.operator not in ("==", "!="))
+        text = msgspec.json.Encoder(decimal_format="number").encode(operand).decode()
+        return CompareField(self.key(given.key), field.stored, given.operator, JsonOperand(text))
+
+    def _compared_field(self, given: CompareField) -> FieldDescriptor:
+        field = field_at(self.model, names_of(given.field)) or descriptor_of(self.model, given.field)
+        field.check_is_stored()
+        return field
+
+    async def check_comparisons(self, comparisons: Sequence[Any], timeout: Duration | None) -> None:
+        """Reads the records whose compared field the nodes may misread, and raises if they do."""
+        doubtful = []
+        for each in comparisons:
+            if isinstance(each, CompareField) and not self._is_foreign(each):
+                field, operand = self._compared_field(each), each.operand
+                condition = {"$nin": [operand, None]} if each.operator == "!=" else {RELATIONS[each.operator]: operand}
+                wanted = ModelFilter(model=self.model, given={field.path: condition})
+                if not wanted.is_plain or operand is None or has_substitutes(field):
+                    doubtful.append((self._whole_comparison(each), field, wanted))
+        keys = [comparison.key for comparison, _, _ in doubtful]
+        records = await self.client.get_many(keys, timeout=timeout) if keys else []
+        for (comparison, field, wanted), record in zip(doubtful, records, strict=True):
+            if record is not None and wanted.matches(record) != holds_on_nodes(comparison, record.value):
+                problem = f"is not stored in {format_key(record.key)} as the model shows it, as with a default"
+                raise field.error(f"{problem}, so the nodes would misjudge the comparison: use transaction()")
+
+
+class AsyncViewIndexes(AsyncCollectionIndexes):
+    """Also uses an index that reads a field only as it is written, as those of the client and of 0.12.0 do.
+
+    Such an index misses a record that has the field as its default, under another name, or as the text of a number. So
+    it serves only after a scan has found no such record, which each client does once.
+    """
+
+    async def _served(
+        self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
+    ) -> PlannedSelection:
+        chosen = await super()._served(selection, listed, timeout)
+        model = self._keys.model
+        serving = [each for each in listed if each.id in chosen.assumed_indexes]
+        misses = dict(each for index in serving for each in missed_records(model, index))
+        paths = [each for each in misses if chosen.differs_as_written(each)]
+        as_written = [each for each in paths if not (misses[each] and await self._has_any(misses[each], timeout))]
+        return chosen.translated_for(msgspec.structs.replace(chosen.index_use, as_written=as_written or ()))
+
+    async def _has_any(self, filters: list[Written], timeout: Duration | None) -> bool:
+        prefix, history = self._keys.indexed_prefix, self._sender.check_history
+        wanted = CheckedFilter(text_of({"$or": filters}))
+        if (subject := ("as written", prefix, wanted)) not in history.passed:
+            with running(None):  # the scan is no part of a transaction
+                if await self._client.scan(prefix=prefix, filter=wanted, keys_only=True, timeout=timeout).exists():
+                    return True
+            history.note_passed(subject)
+        return False
+
+
+def missed_records(model: type, index: DeclaredIndex) -> Iterator[tuple[str, list[Written]]]:
+    """The fields that an index has only as they are written, each with filters for the records that it misses."""
+    for field, read in zip(indexed_fields(model, index), definition_of(index).fields, strict=True):
+        if field is None:
+            continue
+        filters: list[Written] = []
+        for depth, step in enumerate(() if read.has_substitutes else field.steps):
+            parent = "".join(f"{each.names[0]}." for each in field.steps[:depth])
+            filters += [{parent + name: PRESENT} for name in step.names[1:]]
+            if step.has_default:
+                filters.append({parent + step.names[0]: ABSENT, **({parent[:-1]: {"$ne": None}} if parent else {})})
+        if read.conversion is None and field.has_number_strings and all(map(is_number, field.kinds)):
+            filters.append({field.stored: {"$gte": ""}})
+        is_text = read.conversion is None and field.kinds in ([UUID], [Exact.date])  # the model writes one spelling
+        if filters or is_text:
+            yield field.path, filters
+
+
+def options_of(patch: Patch) -> dict[str, Any]:
+    return {each.name: getattr(patch, each.name) for each in dataclass_fields(patch)}
+
+
+def refuse_projection(model: type, options: Options) -> None:
+    if options.get("fields") is not None:
+        problem = f"a {model.__name__} would show defaults in place of the fields that were left out"
+        raise InvalidRequest(Reason.QUERY_INVALID, f'{problem}: omit `fields`, or use with_codec("json")')
+
+
+def has_substitutes(field: FieldDescriptor) -> bool:
+    return any(len(each.names) > 1 or each.has_default for each in field.steps)
+
+
+def holds_on_nodes(comparison: CompareField, stored: bytes) -> bool:
+    relation = relation_of(comparison)
+    try:
+        found = parsed(stored)
+        for name in names_of(comparison.field):
+            found = found[int(name)] if isinstance(found, list) else found[name]
+    except LookupError, TypeError, ValueError:
+        return False
+    return field_relates(msgspec.json.encode(found), relation.operator, relation.operand.encode())
+
+
+def ignores_unknown_fields(model: Any) -> bool:
+    if issubclass(model, msgspec.Struct):
+        return not model.__struct_config__.forbid_unknown_fields
+    return getattr(model, "model_config", {}).get("extra") != "forbid"
+
+
+def is_plain_json(kind: Any) -> bool:
+    """Whether values of a type load as the JSON that is stored.
+
+    >>> is_plain_json(dict[str, list[int] | None]), is_plain_json(dict[str, bytes])
+    (True, False)
+    """
+    parts = annotation_parts(kind)
+    for part in parts:  # it grows meanwhile
+        if is_typeddict(part):
+            inner = [it for each in model_fields(part).values() for it in annotation_parts(each.annotation)]
+            parts += [each for each in inner if each not in parts]
+        elif (get_origin(part) or part) not in JSON_TYPES:
+            return False
+    return True
