@@ -294,8 +294,8 @@ async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
         assert 'Index("by_status_created", "status", "created")' in refused.value.message
         assert (await anext(orders.query({"status": "new"}))).value.customer == "ann"
         view = client.namespace("o/").with_codec("json")
-        assert [(each.key, each.value["total"]) async for each in view.query({"total": 5.0}, prefix="")] == []
-        assert [(each.key, each.value["total"]) async for each in view.query({"total": Decimal(5)})] == [(b"1", "5")]
+        for five in (5.0, Decimal(5)):
+            assert [(each.key, each.value["total"]) async for each in view.query({"total": five})] == [(b"1", "5")]
 
 
 @dataclass
