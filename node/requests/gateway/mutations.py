@@ -146,13 +146,18 @@ MUTATIONS: Mapping[type[MutationRequest], Mutation] = {
 }
 
 
+ABSENT = Condition(ConditionKind.ABSENT)
+
+
 def operation_of(request: MutationRequest, limits: Limits) -> bytes:
     """The operation of a mutation, as the log stores it. Raises InvalidRequest."""
     limits.check_key(request.key)
     limits.check_request_id(request.request_id)
     condition = None
     if request.HasField("condition"):
-        if not request.condition.HasField("wrapped"):
+        if request.condition.absent:  # as below, but faster: an import sends it with every row
+            condition = ABSENT
+        elif not request.condition.HasField("wrapped"):
             condition = condition_of(request.condition)
         elif request.condition.wrapped.ByteSize():  # an empty one requires nothing
             condition = condition_of(request.condition.wrapped)

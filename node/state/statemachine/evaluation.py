@@ -31,10 +31,12 @@ from .operations import (
     COMPARE_FIELD,
     COMPARE_NUMBER,
     CONDITIONAL,
+    CONDITIONAL_SET,
     DELETE,
     DELETE_FILTERED,
     DELETE_MATCHING,
     EDIT,
+    IF_ABSENT,
     INCREMENT,
     INCREMENT_WITH_TTL,
     INDEX_RECORD,
@@ -87,6 +89,8 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
 
     `row` is the payload of the present row without its expiry, empty if there is none.
     """
+    if kind == CONDITIONAL_SET and not row and rest.startswith(IF_ABSENT):  # as below, but faster
+        return PlainOperation(SET, rest[len(IF_ABSENT) :], 0)
     version = int.from_bytes(row[1:9], "big")
     condition, ttl_ms, operand = split_operation(kind, rest)
     kind &= ~CONDITIONAL

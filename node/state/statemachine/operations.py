@@ -301,6 +301,11 @@ class Condition(NamedTuple):
         return (version == 0) == (self.kind is ConditionKind.ABSENT)
 
 
+CONDITIONAL_SET = SET | CONDITIONAL
+IF_ABSENT = _CONDITION.pack(ConditionKind.ABSENT, 0)
+"""An import writes every row as a CONDITIONAL_SET whose rest begins with this, so that case has short ways."""
+
+
 class Command(msgspec.Struct):
     """The operations of one request for one group. They are applied atomically, and at most once per request_id.
 
@@ -554,6 +559,8 @@ def parse_operations(encoded: bytes, start: int = 0, may_patch: bool = True) -> 
         content = encoded[content_start:start]
         if kind == SET:
             is_valid = is_valid_content(content)
+        elif kind == CONDITIONAL_SET and content.startswith(IF_ABSENT):  # as below, but faster
+            is_valid = is_valid_content(content[_CONDITION.size :])
         elif kind == RESTORE:  # as below, but faster
             ttl_ms, _, version, created = _RESTORE_START.unpack_from(content)
             is_valid = ttl_ms <= TTL_MS_MAX and 0 < created <= version
@@ -641,6 +648,8 @@ def record_content(kind: int, rest: bytes) -> bytes:
     """The content of a record that a valid operation carries; no bytes if it carries none."""
     if kind == RESTORE:
         return rest[RESTORED_CONTENT_AT:]  # as below, but faster
+    if kind == CONDITIONAL_SET:
+        return rest[_CONDITION.size :]
     if kind & ~CONDITIONAL not in _WITH_CONTENT:
         return b""
     operand = split_operation(kind, rest)[2]
