@@ -22,3 +22,5 @@ BORROWED_READINGS_LEVEL = 10
 """Every gateway can continue a call whose filter reads numbers and zones as an index declares them."""
 SCALAR_FIELDS_LEVEL = 10
 """Replicas note the fields of new indexes in which no record has had an array or NaN."""
+TOKEN_ENVELOPES_LEVEL = 10
+"""Every gateway opens the envelope of a page token, and accepts a token that ignores the order of values in `$in`."""

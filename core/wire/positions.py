@@ -12,6 +12,7 @@ from ...api.proto.ringhold.v1.kv_pb2 import PageShare
 from ...api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from . import page_token
 from .merge import Page
+from .token_envelopes import decoded
 
 Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_length=1, max_length=128)]
@@ -81,10 +82,7 @@ def position_in[Position](token: bytes, checksum: bytes, kind: type[Position]) -
     position = page_token.decode_position(token, checksum)
     if len(position) > POSITION_BYTES_MAX:
         raise page_token.damaged_token()
-    try:
-        return msgspec.msgpack.decode(position, type=kind)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise page_token.damaged_token() from error
+    return decoded(position, kind)
 
 
 def token_of(position: msgspec.Struct | None, checksum: bytes) -> bytes:

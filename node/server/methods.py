@@ -52,6 +52,7 @@ from .access.purge_tokens import with_signed_token
 from .access.token_cipher import with_encrypted_tokens
 from .admission.request_limits import check_access_change, check_cluster_change
 from .distributed_storage_engine import SimpleService
+from .reordered_filters import in_any_order
 
 KV = "ringhold.v1.KV"
 QUERIES = "ringhold.v1.Queries"
@@ -136,6 +137,10 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
     )
 
 
+def paged(node: Backends, handler: Callable[..., Any]) -> Callable[..., Any]:
+    return in_any_order(handler, lambda: node.gateway.feature_level)
+
+
 READS, WRITES = needs_for_key(Right.READ), needs_for_key(Right.WRITE)
 
 mutation = partial(Method, mutates=True, takes_user=True, lane="writes")
@@ -177,18 +182,18 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{KV}/Resolve", kv_pb2.ResolveRequest, lambda node: node.gateway.resolve,
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
-           lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
+           lambda node: paged(node, with_encrypted_tokens(node.gateway.get_by_index, node.secrets)),
            check=permission_checks.check_query, takes_user=True, lane="queries", later_lane="large_lookups",
            unwrap=with_plain_match, check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
-    Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
+    Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: paged(node, node.gateway.scan),
            check=needs_for_range(Right.READ), takes_user=True, lane="queries", later_lane="large_lookups",
            unwrap=with_plain_match),
     # DeleteRange needs the read permission because its tokens contain keys.
-    mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
+    mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: paged(node, node.gateway.delete_range),
              check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match,
              check_stock_request=whole_cluster.check_range),
     mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
-             lambda node: with_encrypted_tokens(node.gateway.delete_matches, node.secrets),
+             lambda node: paged(node, with_encrypted_tokens(node.gateway.delete_matches, node.secrets)),
              check=permission_checks.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
              check_lists=lambda request, limits: check_lengths(request.query, limits), unwrap=with_plain_query),
     Method(f"{KV}/ListIndexes", kv_pb2.ListIndexesRequest,
@@ -199,21 +204,21 @@ METHODS: Final = {method.name: method for method in (
            kind="watch", check=permission_checks.check_watch, is_rate_limited=False),
 
     Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
-           lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
+           lambda node: paged(node, with_encrypted_tokens(node.gateway.query, node.secrets)),
            check=permission_checks.needs_for_criteria(Right.READ), takes_user=True,
            lane="queries", later_lane="large_lookups",
            check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
     # The tokens of Aggregate need no cipher: they have only keys with the prefix.
-    Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
+    Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: paged(node, node.gateway.aggregate),
            check=permission_checks.needs_for_criteria(Right.READ), takes_user=True,
            lane="queries", later_lane="large_lookups",
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
     mutation(f"{QUERIES}/DeleteByCriteria", queries_pb2.DeleteByCriteriaRequest,
-             lambda node: with_encrypted_tokens(node.gateway.delete_by_criteria, node.secrets),
+             lambda node: paged(node, with_encrypted_tokens(node.gateway.delete_by_criteria, node.secrets)),
              check_stock_request=whole_cluster.check_criteria,
              check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="queries"),
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
-             lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
+             lambda node: paged(node, with_encrypted_tokens(node.gateway.patch_matches, node.secrets)),
              check=permission_checks.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
              long_list_reason=Reason.PATCH_INVALID, for_0_11=earlier_clients.patch_by_query),
     # PatchFirst waits for commits and for competing calls, so in the narrow lane of queries it would hold those up.

@@ -173,6 +173,13 @@ def matches(wanted: dict[str, Any], value: Any) -> bool:
     return all(is_met(*each) for each in wanted.items())
 
 
+def in_reverse(wanted: Any, name: str = "") -> Any:
+    """The same filter with its conditions, and the values of its lists, in the opposite order."""
+    if name in ("$and", "$or", "$nor", "$in", "$nin", "$all"):
+        return [in_reverse(each) for each in reversed(wanted)]
+    return {each: in_reverse(wanted[each], each) for each in reversed(wanted)} if type(wanted) is dict else wanted
+
+
 def measured(name: str, values: list[Any]) -> Any:
     """A float counts with the digits that it is written with."""
     values = [each for each in values if plain(each) is not None]
@@ -376,8 +383,11 @@ class Trial:
         await whole.ensure_indexes()
         shard = whole.shard("g")
         await self.client.batch([Set(shard.key(key), text) for key, text in self.stored.items()])
-        found = sorted([each.key async for each in shard.query(wanted, page_size=3)])
-        return (found, await shard.query(wanted).count()), (keys, len(keys))
+        first = shard.query(wanted, limit=2)
+        found = [each.key async for each in first]
+        if token := first.next_page_token:
+            found += [each.key async for each in shard.query(in_reverse(wanted), page_token=token)]
+        return (sorted(found), await shard.query(wanted).count()), (keys, len(keys))
 
     async def find(self, wanted: Any, keys: list[bytes]) -> Any:
         found = [each.key async for each in self.records.find("group", "g", filter=wanted)]

@@ -31,6 +31,7 @@ READS = [
     kv_pb2.DeleteMatchesRequest(query=WHOLE, whole_index=True, key_prefix=b"a/", dry_run=True),
     queries_pb2.QueryRequest(criteria=CRITERIA, order_by=["-n"]),
     queries_pb2.QueryRequest(criteria={"filter": ODD, "allow_scan": True}),
+    queries_pb2.QueryRequest(criteria={"filter": '{"$or": [{"n": {"$in": [9, 3, 5]}}, {"n": 1}]}'}),
     queries_pb2.QueryRequest(criteria=CRITERIA, count_only=True),
     queries_pb2.AggregateRequest(criteria=CRITERIA),
 ]

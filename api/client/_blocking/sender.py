@@ -100,6 +100,10 @@ class Sender:
         # Not stored: a reference cycle would keep the connections of a dropped client until a garbage collection.
         return Turns(queue=self._turn_queue, core=self.core, run=self.run)
 
+    def feature_level(self) -> int:
+        """That of the cluster, or 0 while it is not known."""
+        return self.core.routing.feature_level
+
     def use_directory(self, lease: "DirectoryLease") -> None:
         """Makes this the sender of a local directory. `close` releases the lease."""
         self.lease = lease

@@ -9,6 +9,9 @@ results would not do: records may have come or gone since. See docs/guide/querie
 
 The token of a previous page has another format, and the position of the first result after that page. The query is read
 in the opposite direction from there.
+
+If the query has a filter, the node's token may be in an envelope (token_envelopes.py). That has a second checksum,
+which ignores how the filter is written, and what is needed to send the filter of the first page again.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,13 +19,14 @@ from copy import copy
 from functools import cache
 from itertools import chain, dropwhile
 from types import ModuleType
-from typing import Any, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, cast
 
 from xxhash import xxh32_digest
 
 from ringhold.core.language.arguments import check_bool, check_int, check_str
 from ringhold.core.language.documents.json_forms import parse_token, token_text
 from ringhold.core.wire.merge import VALUE_END, matches_in
+from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
 
 from ...errors import InvalidRequest, Reason, RingholdError, number_in
 from ...limits import MIB
@@ -32,6 +36,9 @@ from ..results import Match, Record
 from . import wire
 from .calls import UNANSWERED
 from .config import ClientConfig
+
+if TYPE_CHECKING:
+    from ringhold.core.wire.token_envelopes import Envelope
 
 Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
@@ -76,13 +83,25 @@ def page_budget_s(config: ClientConfig, timeout_s: float) -> float:
     return min(GROWN_PAGE_S, timeout_s / 10, config.attempt_timeout_s / 2, config.bulk_attempt_timeout_s / 2)
 
 
+class FilterOrigin(Protocol):
+    """The application's filter, where a collection has translated it into that of the request."""
+
+    @property
+    def key(self) -> str:
+        """Identifies the filter, whatever the order of its conditions."""
+
+    def translation(self) -> bytes:
+        """What the collection needs to translate it alike for the next page."""
+
+
 class Pages:
     """The state of one query. Call `begin`, and then `next_request`, `accept` and `resize` for each page.
 
     The next page is fetched with the node's token in `_query`, and starts at `_first`. For the token of a previous
     page, `begin` reverses the query, and `_accept_earlier` collects the items, puts them in order and reverses it back.
     `flags` are set in the query, such as `descending`. `behind_ms` is the maximum so far, or None if unknown for a
-    page. With the default `page_size`, pages grow as long as they take less than `budget_s`.
+    page. With the default `page_size`, pages grow as long as they take less than `budget_s`. `feature_level`
+    returns that of the cluster, or 0 if it is not known.
     """
 
     def __init__(
@@ -93,6 +112,7 @@ class Pages:
         budget_s: float = 0.0,
         limit: int | None = None,
         consistency: Consistency = "linearizable",
+        feature_level: Callable[[], int] = lambda: 0,
         **flags: bool,
     ) -> None:
         if limit is not None and check_int("limit", limit) < 0:
@@ -116,6 +136,9 @@ class Pages:
         """The matches of the last response, until `resize` has measured them."""
         self._received = 0  # the matches that `resize` has measured
         self._key_prefix = b""
+        self._feature_level = feature_level
+        self._had_envelope = False
+        self.origin: FilterOrigin | None = None
         self.keeps: Callable[[Any], bool] | None = None
         """A client-side filter. An item that fails it does not count towards the limit."""
         self.check_skipped: Callable[[Any], object] | None = None
@@ -159,7 +182,15 @@ class Pages:
         self._key_prefix = key_prefix
         if token is None or not check_str("page_token", token):
             return
-        self._query.page_token, self._first = decode_token(token, self._checksum())
+        checksum, node_token, self._first = decode_token(token)
+        envelope = envelope_of(token)
+        if envelope is not None and envelope.checksum == self._checksum(self._filter_key()):
+            self._restore_filter(envelope.arrangement)
+        elif checksum != self._checksum(filter_in_token(self._filtered.filter)):
+            message = "the page token belongs to another query: use the same index, selection, order and namespace"
+            raise InvalidRequest(Reason.BAD_PAGE_TOKEN, message)
+        self._query.page_token = node_token if envelope is None else envelope.token
+        self._had_envelope = envelope is not None
         self._has_previous = bool(self._query.page_token) or self._first is not None
         if parse_token(token, Reason.BAD_PAGE_TOKEN).startswith(PREVIOUS_FORMAT):
             if not self._left:
@@ -168,6 +199,35 @@ class Pages:
             self._first_returned = self._first
             self._previous_page = []
             self._reverse()
+
+    @property
+    def _filtered(self) -> Any:
+        """The message that has the filter."""
+        return self._query
+
+    def _filter_key(self) -> str:
+        if self.origin is not None:
+            return self.origin.key
+        return cast("str", _arrangements().conditions_in(self._filtered.filter).key)
+
+    def _restore_filter(self, arrangement: bytes | None) -> None:
+        """Gives the filter the order that it had on the first page."""
+        if arrangement is not None and self._filtered.filter and self.origin is None:
+            conditions = _arrangements().conditions_in(self._filtered.filter)
+            self._filtered.filter = _arrangements().json_text(conditions.arranged(arrangement))
+
+    def _token(self, node_token: bytes, first: Position | None, kind: bytes = FORMAT) -> str:
+        """A client of 0.12.0 takes an envelope for the node's token, so there is none while a gateway may refuse it."""
+        text = self._filtered.filter
+        may_be_rewritten = self.origin is not None or "[" in text
+        is_enabled = self._had_envelope or not 0 < self._feature_level() < TOKEN_ENVELOPES_LEVEL
+        if may_be_rewritten and is_enabled and (node_token or first):
+            from ringhold.core.wire.token_envelopes import Envelope
+
+            arrangement = None if self.origin else _arrangements().conditions_in(text).arrangement
+            translation = self.origin.translation() if self.origin else b""
+            node_token = Envelope(node_token, arrangement, self._checksum(self._filter_key()), translation).encode()
+        return encode_token(self._checksum(filter_in_token(text)), node_token, first, kind)
 
     def next_request(self) -> Any:
         """The request for the next page. None if there is none."""
@@ -280,17 +340,17 @@ class Pages:
         """The token of the page before the first item. After a last page without items, that ends with the query."""
         if not self._has_previous or self._previous_page is not None or not (self._fetched or self._has_ended):
             return None
-        return encode_token(self._checksum(), self._first_page_token, self._first_returned, PREVIOUS_FORMAT)
+        return self._token(self._first_page_token, self._first_returned, PREVIOUS_FORMAT)
 
     def token_at(self, item: Any) -> str:
         """The token that continues with an item of the last page."""
-        return encode_token(self._checksum(), self._last_page_token, position_of(item))
+        return self._token(self._last_page_token, position_of(item))
 
     def token_after_page(self) -> str | None:
         """The token that continues after all items so far. None if no page follows."""
         if self._previous_page is not None:
             return self._given_token
-        return None if self._has_ended else encode_token(self._checksum(), self._query.page_token, self._first)
+        return None if self._has_ended else self._token(self._query.page_token, self._first)
 
     def _wanted(self, items: list[Any]) -> list[Any]:
         if self._key_prefix:
@@ -305,13 +365,13 @@ class Pages:
         is_before = first.__lt__ if self._is_descending() else first.__gt__
         return list(dropwhile(lambda each: is_before(position_of(each)), items))
 
-    def _checksum(self) -> bytes:
+    def _checksum(self, filter: str) -> bytes:
+        """The checksum of the query, with this text in place of its filter."""
         selection = copy(self._query)
         for field, _ in selection.ListFields():
             if field.name not in SELECTING_FIELDS:
                 selection.ClearField(field.name)
-        if selection.filter:
-            selection.filter = filter_in_token(selection.filter)
+        selection.filter = filter
         return xxh32_digest(sized(self._key_prefix) + selection.SerializeToString(deterministic=True))
 
 
@@ -321,6 +381,21 @@ def _stored_pages() -> ModuleType:
     from . import stored_pages
 
     return stored_pages
+
+
+def _arrangements() -> ModuleType:
+    from ringhold.core.language.filters import arrangements  # an application without filters starts faster
+
+    return arrangements
+
+
+def envelope_of(token: str | None) -> "Envelope | None":
+    """The envelope in a token of this client, if it has one. Raises InvalidRequest for a damaged token."""
+    if token is None or not check_str("page_token", token):
+        return None
+    from ringhold.core.wire.token_envelopes import envelope_in
+
+    return envelope_in(decode_token(token)[1])
 
 
 def filter_in_token(text: str) -> str:
@@ -345,11 +420,11 @@ def encode_token(checksum: bytes, node_token: bytes, first: Position | None, kin
     return token_text(body + xxh32_digest(body))
 
 
-def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
+def decode_token(text: str) -> tuple[bytes, bytes, Position | None]:
     """Returns a token's parts. Raises InvalidRequest for a damaged one. A forged token selects no other keys.
 
-    >>> decode_token(encode_token(b"1234", b"page", (b"Paris", b"ada")), b"1234")
-    (b'page', (b'Paris', b'ada'))
+    >>> decode_token(encode_token(b"1234", b"page", (b"Paris", b"ada")))
+    (b'1234', b'page', (b'Paris', b'ada'))
     """
     token = parse_token(text, Reason.BAD_PAGE_TOKEN)
     body = token[:-NUMBER_BYTES]
@@ -359,11 +434,9 @@ def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
         or body[:1] not in (FORMAT, PREVIOUS_FORMAT)
     ):
         raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the page token is damaged, or is not one of this client")
-    if not body.startswith(checksum, len(FORMAT)):
-        message = "the page token belongs to another query: use the same index, selection, order and namespace"
-        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, message)
-    node_token, position = split_sized(body[len(FORMAT + checksum) :])
-    return node_token, split_sized(position) if position else None
+    checksum_end = len(FORMAT) + NUMBER_BYTES
+    node_token, position = split_sized(body[checksum_end:])
+    return body[len(FORMAT) : checksum_end], node_token, split_sized(position) if position else None
 
 
 def sized(part: bytes) -> bytes:

@@ -124,7 +124,7 @@ class QueryPages(Pages):
     def restarted(self, request: queries_pb2.QueryRequest, **changed: Any) -> "QueryPages":
         """The pages of the same query from its beginning."""
         pages = QueryPages(query=request, **self._options | changed)
-        pages.keeps, pages.check_skipped = self.keeps, self.check_skipped
+        pages.keeps, pages.check_skipped, pages.origin = self.keeps, self.check_skipped, self.origin
         return pages
 
     def begin_with(self, count: int) -> None:
@@ -155,7 +155,8 @@ class QueryPages(Pages):
     def token_after_page(self) -> str | None:
         """The token that continues after this page. While the client skips an offset, it restarts the query."""
         if self._skip and not self._has_ended:
-            return encode_token(self._checksum(), OFFSET_MARK + self._whole_skip.to_bytes(2), None)
+            checksum = self._checksum(filter_in_token(self._filtered.filter))
+            return encode_token(checksum, OFFSET_MARK + self._whole_skip.to_bytes(2), None)
         return super().token_after_page()
 
     def _wanted(self, items: list[Any]) -> list[Any]:
@@ -201,10 +202,14 @@ class QueryPages(Pages):
     def _reverse(self) -> None:
         self.request.reversed = not self.request.reversed
 
-    def _checksum(self) -> bytes:
+    @property
+    def _filtered(self) -> Any:
+        return self.request.criteria
+
+    def _checksum(self, filter: str) -> bytes:
         selection = queries_pb2.QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
         selection.criteria.ClearField("allow_scan")
-        selection.criteria.filter = filter_in_token(selection.criteria.filter)
+        selection.criteria.filter = filter
         return xxh32_digest(b"query" + selection.SerializeToString(deterministic=True))
 
 

@@ -151,6 +151,10 @@ class Gateway:
             feed=feed, planner=self._planner, topology=host.topology, limits=host.limits, rng=host.rng
         )
 
+    @property
+    def feature_level(self) -> int:
+        return self._topology().effective_level
+
     # Single records
 
     async def get(self, request: kv_pb2.GetRequest, deadline: float) -> kv_pb2.GetResponse:

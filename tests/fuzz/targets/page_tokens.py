@@ -8,8 +8,10 @@ from xxhash import xxh3_64_digest, xxh32_digest
 from ringhold.api.client._core import pages
 from ringhold.api.errors import InvalidRequest
 from ringhold.core.language.documents.json_forms import token_text
+from ringhold.core.language.filters.arrangements import Conditions, conditions_in
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.wire import page_token
+from ringhold.core.wire.token_envelopes import MARK, envelope_in
 from ringhold.node.requests.query.execution.counts import decode_count_position
 from ringhold.node.requests.query.leader.indexed_sorts import SortPositions
 from ringhold.node.state.statemachine.query_spec import SortIndex, Sorting
@@ -23,10 +25,19 @@ CHECKSUM = page_token.query_checksum("index", "prefix", BOUNDS, descending=False
 def check_token_of_client(data: bytes) -> None:
     """Any text is refused with InvalidRequest, and any content with the right checksums is a position."""
     with suppress(InvalidRequest):
-        pages.decode_token(data.decode(errors="surrogateescape"), b"1234")
+        pages.decode_token(data.decode(errors="surrogateescape"))
     body = pages.FORMAT + b"1234" + data
-    decoded = pages.decode_token(token_text(body + xxh32_digest(body)), b"1234")
-    assert pages.decode_token(pages.encode_token(b"1234", *decoded), b"1234") == decoded
+    decoded = pages.decode_token(token_text(body + xxh32_digest(body)))
+    assert pages.decode_token(pages.encode_token(*decoded)) == decoded
+
+
+def check_envelope(data: bytes) -> None:
+    """Any arrangement, in an envelope or by itself, gives an order of the same conditions."""
+    conditions = conditions_in('{"$or": [{"a": 1}, {"b": {"$all": [1, 2, 3]}}], "c": {"$in": [2, 1]}}')
+    arrangements = [data]
+    with suppress(InvalidRequest):
+        arrangements.append(envelope_in(MARK + data).arrangement or b"")
+    assert {Conditions(conditions.arranged(each)).key for each in arrangements} == {conditions.key}
 
 
 def check_position_of_sort(position: bytes) -> None:
@@ -41,6 +52,7 @@ def check_position_of_sort(position: bytes) -> None:
 def check(data: bytes) -> None:
     """A token is refused with InvalidRequest, or the next page stays within the bounds of the query."""
     check_token_of_client(data)
+    check_envelope(data)
     check_position_of_sort(data)
     choices = Choices(data)
     if choices.byte() % 4 == 3:

@@ -73,6 +73,7 @@ from ..options import (
     check_on_mismatch,
     check_options,
 )
+from ..queries.continued_filters import ContinuedFilter
 from ..queries.operands import is_indexed_as_shown
 from ..queries.selections import ModelFilter
 from ..schema.clock_gaps import NEAR_GAP
@@ -88,7 +89,7 @@ from .collection_matches import (
     count_tested,
     count_values,
     delete_selected,
-    open_filtered,
+    keep_matches,
     records_of,
     selected_entries,
 )
@@ -527,12 +528,15 @@ class AsyncCollection(AsyncRecordStore[Model, Key, AnyKey], Generic[Model, Key, 
         check_options(options, ModelQueryOptions.__optional_keys__ | {"limit"})
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
         token = options.pop("page_token", None)
-        wanted = ModelFilter(model=self.model, given=options.pop("filter", None))
+        continued = ContinuedFilter(model=self.model, given=options.pop("filter", None), token=token)
+        wanted = ModelFilter(model=self.model, given=continued.given)
         query, indexes = self._query(name, value, options, wanted)
         self._require_current_computed(name, options, wanted)
 
         found = self.client.find(limit=limit, with_records=True, **query, filter=wanted.sent)
-        matches = open_filtered(wanted, lambda: found._within(self._keys.indexed_prefix, token, lambda match: match))
+        found._pages.origin = None if continued.given is None else continued
+        matches = found._within(self._keys.indexed_prefix, token, lambda match: match)
+        keep_matches(wanted, matches._pages)
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
 

@@ -36,6 +36,7 @@ from ...operations import Filter, Increment, Patch, check_patch_ttl, checked_ttl
 from ...results import Key, Record
 from ..checks import SelectedEntries
 from ..options import OnMismatch
+from ..queries.continued_filters import ContinuedFilter
 from ..queries.orders import ModelOrder
 from ..queries.selections import ModelFilter, PlannedSelection
 from ..schema.clock_gaps import SKIPPED
@@ -50,7 +51,7 @@ from .collection_matches import (
     aggregate_in_nodes,
     check_readings,
     count_tested,
-    open_filtered,
+    keep_matches,
     pages_of,
 )
 from .collection_queries import AsyncModelSource, AsyncPlannedCalls, AsyncPlannedPages, run_planned
@@ -231,10 +232,14 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
 
     def scan(self, options: Options, *, keys_only: bool) -> AsyncResults[Any]:
         whole = self.whole_range(options)
-        wanted, on_mismatch = self.filter_of(whole.pop("filter", None)), whole.pop("on_mismatch", None)
+        token = whole.pop("page_token", None)
+        continued = ContinuedFilter(model=self.keys.model, given=whole.pop("filter", None), token=token)
+        wanted, on_mismatch = self.filter_of(continued.given), whole.pop("on_mismatch", None)
         needs_records = not keys_only or not wanted.is_plain
-        scan: Callable[..., AsyncResults[Any]] = partial(self.client.scan, keys_only=not needs_records, **whole)
-        records = open_filtered(wanted, lambda: scan(filter=wanted.sent))
+        records: AsyncResults[Any] = self.client.scan(keys_only=not needs_records, filter=wanted.sent, **whole)
+        records._pages.origin = None if continued.given is None else continued
+        records._pages.begin(token)
+        keep_matches(wanted, records._pages)
         if not needs_records:
             return records._converted(lambda key: self.fitting_key(key, on_mismatch))
         if keys_only:

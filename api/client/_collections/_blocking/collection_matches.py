@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ringhold.api.errors import (
     TRANSIENT_ERRORS,
@@ -18,7 +18,6 @@ from ringhold.api.errors import (
     Conflict,
     Incomplete,
     InDoubt,
-    InvalidRequest,
     Reason,
     RingholdError,
 )
@@ -35,6 +34,7 @@ from ..._blocking.key_spaces import KeySpace
 from ..._blocking.paging import all_pages, in_order_of_values
 from ..._blocking.sender import sender_of
 from ..._core import wire
+from ..._core.pages import Pages
 from ..._core.query_pages import criteria_of
 from ..._core.value_codecs import CODECS
 from ...operations import Between, Consistency, Delete, StartsWith
@@ -48,8 +48,6 @@ if TYPE_CHECKING:
 
     from ..._blocking.client import Client
     from ..queries.aggregates import ModelAggregation
-
-Opened = TypeVar("Opened", bound=Results[Any])
 
 Count: TypeAlias = Callable[[str], int]
 """Lets the nodes count the records of a call that match a stored filter."""
@@ -83,18 +81,11 @@ def record_of(item: Record | Match[Record]) -> Record:
     return item.record if isinstance(item, Match) else item
 
 
-def open_filtered(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[], Opened]) -> Opened:
-    """Opens the first of the iterators that accepts its page token, and makes it skip records that fail `wanted`."""
-    try:
-        results = begin()
-    except InvalidRequest as error:
-        if error.reason != Reason.BAD_PAGE_TOKEN or not others:
-            raise
-        return open_filtered(wanted, *others)
+def keep_matches(wanted: ModelFilter, pages: Pages) -> None:
+    """Makes unread pages skip the records that fail `wanted`."""
     if not wanted.is_plain:
-        results._pages.keeps = lambda item: wanted.may_keep(record_of(item))
-        results._pages.check_skipped = lambda item: wanted.matches(record_of(item))
-    return results
+        pages.keeps = lambda item: wanted.may_keep(record_of(item))
+        pages.check_skipped = lambda item: wanted.matches(record_of(item))
 
 
 def pages_of(results: Results[Any]) -> Iterator[list[Record]]:

@@ -5,8 +5,8 @@ A *selection* is the model's filter and order, translated for stored records. Th
 client tests their objects if necessary. The translation depends on `allow_scan` and on the cluster's indexes, so a
 query has three fallbacks, in this order:
 
-1. When the query is created, `ModelSource` finds the translation to which its page token belongs.
-2. For the first request, `run_planned` finds a filter that an index serves.
+1. When the query is created, `ModelSource` checks that its page token belongs to it.
+2. For the first request, `run_planned` finds a filter that an index serves, or begins with that of the token.
 3. For each of those filters, `PlannedPages` finds an order that the nodes accept.
 
 *Planned* in these names marks a call that names no index. This is all client code, and no part of the nodes' planner.
@@ -15,6 +15,7 @@ query has three fallbacks, in this order:
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -36,8 +37,9 @@ from ...operations import Filter
 from ...results import Match, Record
 from ..checks import SelectedEntries
 from ..options import OnMismatch
+from ..queries.continued_filters import ContinuedFilter
 from ..queries.orders import ModelOrder
-from ..queries.selections import ModelFilter, PlannedSelection
+from ..queries.selections import IndexUse, ModelFilter, PlannedSelection
 from ..schema.shards import CollectionKeys
 from ..writes.patches import ModelPatch
 from .collection_indexes import CollectionIndexes
@@ -46,7 +48,7 @@ from .collection_matches import (
     check_readings,
     count_tested,
     counted_in_one_scan,
-    open_filtered,
+    keep_matches,
     walk_records,
 )
 
@@ -94,38 +96,55 @@ class ModelSource(QuerySource):
         order_by, on_mismatch = options.pop("order_by", None), options.pop("on_mismatch", None)
         keys = space.keys
         may_scan = options.get("allow_scan", False)
-        selection = PlannedSelection(keys=keys, given=filter, order_by=order_by, may_scan=may_scan)
-        query = partial(stored_query, space.client, **options)
-        criteria = selection.criteria()
-        # The first of these translations that accepts the page token is used.
-        candidates = open_filtered(
-            selection.filter,
-            lambda: query(**criteria),
-            lambda: query(**selection.criteria_with_scan()),  # of a call with `allow_scan`
-        )
-        self._stored = stored = source_of(candidates)
+        token = options.get("page_token")
+        self._continued = continued = ContinuedFilter(model=keys.model, given=filter, token=token)
+        selection = PlannedSelection(keys=keys, given=continued.given, order_by=order_by, may_scan=may_scan)
+        self._has_origin = filter is not None or bool(order_by)
+
+        def begun(criteria: Mapping[str, Any]) -> QuerySource:
+            source = source_of(stored_query(space.client, **{**options, **criteria, "page_token": None}))
+            source.pages.origin = continued if self._has_origin else None
+            if token:  # only now, because the token's checksum is that of the origin
+                source.pages.begin(token)
+                source.page_token = token
+            return source
+
+        try:
+            self._stored = stored = begun(selection.criteria())
+        except InvalidRequest as error:
+            if error.reason != Reason.BAD_PAGE_TOKEN:
+                raise
+            self._stored = stored = begun(selection.criteria_with_scan())  # of a call with `allow_scan`
+        keep_matches(selection.filter, stored.pages)
         self._space = space
         self._keys = keys
         self._indexes = space.indexes
-        self._filter = snapshot_of(filter)
+        self._filter = continued.given
         self._selection = selection
         self._options = options
         self._arguments = {"order_by": order_by, "on_mismatch": on_mismatch}
         self.pages = stored.pages
         self.request = stored.request
         self.page_token = stored.page_token
-        self.send = self._new_send()
+        self._connect()
         self.convert = match_converter(space.converter(on_mismatch, selection.filter), selection.order)
         self.diagnostics = stored.diagnostics
         self.has_filter = filter is not None
         self.allows_scan = stored.allows_scan
         self.set_selects_all(filter in (None, {}, "{}"))
 
-    def _new_send(self) -> Send:
+    def _connect(self) -> None:
         """Wraps the stored source's `send` in `PlannedPages`, which may rewrite the filter and the order."""
-        timeout = self._options.get("timeout")
-        pages = PlannedPages(indexes=self._indexes, selection=self._selection, timeout=timeout)
-        return partial(pages.fetch, self._stored.send)
+        planned = PlannedPages(
+            indexes=self._indexes,
+            selection=self._selection,
+            timeout=self._options.get("timeout"),
+            first_use=self._continued.first_use,
+        )
+        self.send = partial(planned.fetch, self._stored.send)
+        if self._has_origin:
+            self.pages.origin = origin = copy(self._continued)
+            origin.current_use = planned.index_use
 
     def _new_query(self, **changed: Any) -> Query[Any]:
         """Creates the same query again, except for the `changed` arguments."""
@@ -153,7 +172,7 @@ class ModelSource(QuerySource):
         if not self._selection.filter.is_lookup:
             return source_of(self._new_query())
         source = self._restarted_with(copy_message(self.request))
-        source.send = self._new_send()
+        source._connect()
         return source
 
     def restarted_without_order(self) -> QuerySource:
@@ -295,15 +314,31 @@ class ModelSource(QuerySource):
 
 
 class PlannedPages:
-    """Sends all requests of one query with the filter and the order that the nodes accepted for the first."""
+    """Sends all requests of one query with the filter and the order that the nodes accepted for the first.
 
-    def __init__(self, *, indexes: CollectionIndexes, selection: PlannedSelection, timeout: Duration | None) -> None:
+    `first_use` is that of the first page, if a page token describes it.
+    """
+
+    def __init__(
+        self,
+        *,
+        indexes: CollectionIndexes,
+        selection: PlannedSelection,
+        timeout: Duration | None,
+        first_use: IndexUse | None = None,
+    ) -> None:
         self._indexes = indexes
         self._selection = selection
         self._timeout = timeout
+        self._continued = None if first_use is None else selection.translated_for(first_use)
         self._accepted: PlannedSelection | None = None  # the translation whose filter the nodes have accepted
         self._filter = ""  # that filter
         self._is_unconverted = False  # whether the accepted order is the fallback of `_in_order`
+
+    def index_use(self) -> IndexUse | None:
+        """That of the translation to which the present page token belongs, if it is known."""
+        chosen = self._accepted or self._continued
+        return None if chosen is None else chosen.index_use
 
     def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         """Fetches a page. It is accepted only at the end, because `run_planned` may discard an answer."""
@@ -315,7 +350,8 @@ class PlannedPages:
         if self._accepted is not None and not self._accepted.assumed_indexes:
             return with_filter(self._accepted)
         # After a rebuild of an assumed index, the same filter is accepted with the new id.
-        return run_planned(self._indexes, self._selection, with_filter, self._timeout, first=self._accepted)
+        first = self._accepted or self._continued
+        return run_planned(self._indexes, self._selection, with_filter, self._timeout, first=first)
 
     def _with_filter(
         self, send: Send, request: QueryRequest, accept: Callable[..., Any], chosen: PlannedSelection
@@ -514,10 +550,3 @@ def leading_records(source: QuerySource, count: int) -> list[Record]:
         if not found:
             raise
     return found
-
-
-def snapshot_of(filter: Any) -> Any:
-    """Copies the dicts and lists of a filter, which the application may change before this query has acted."""
-    if isinstance(filter, dict):
-        return {name: snapshot_of(each) for name, each in filter.items()}
-    return list(map(snapshot_of, filter)) if type(filter) is list else filter

@@ -37,6 +37,7 @@ from ...operations import Filter, Increment, Patch, check_patch_ttl, checked_ttl
 from ...results import Key, Record
 from ..checks import SelectedEntries
 from ..options import OnMismatch
+from ..queries.continued_filters import ContinuedFilter
 from ..queries.orders import ModelOrder
 from ..queries.selections import ModelFilter, PlannedSelection
 from ..schema.clock_gaps import SKIPPED
@@ -51,7 +52,7 @@ from .collection_matches import (
     aggregate_in_nodes,
     check_readings,
     count_tested,
-    open_filtered,
+    keep_matches,
     pages_of,
 )
 from .collection_queries import ModelSource, PlannedCalls, PlannedPages, run_planned
@@ -232,10 +233,14 @@ class ModelSpace(KeySpace[Model, Key], ABC):
 
     def scan(self, options: Options, *, keys_only: bool) -> Results[Any]:
         whole = self.whole_range(options)
-        wanted, on_mismatch = self.filter_of(whole.pop("filter", None)), whole.pop("on_mismatch", None)
+        token = whole.pop("page_token", None)
+        continued = ContinuedFilter(model=self.keys.model, given=whole.pop("filter", None), token=token)
+        wanted, on_mismatch = self.filter_of(continued.given), whole.pop("on_mismatch", None)
         needs_records = not keys_only or not wanted.is_plain
-        scan: Callable[..., Results[Any]] = partial(self.client.scan, keys_only=not needs_records, **whole)
-        records = open_filtered(wanted, lambda: scan(filter=wanted.sent))
+        records: Results[Any] = self.client.scan(keys_only=not needs_records, filter=wanted.sent, **whole)
+        records._pages.origin = None if continued.given is None else continued
+        records._pages.begin(token)
+        keep_matches(wanted, records._pages)
         if not needs_records:
             return records._converted(lambda key: self.fitting_key(key, on_mismatch))
         if keys_only:

@@ -48,6 +48,7 @@ from ...operations import (
 from ...results import Match, Record, ValueCount
 from ..indexes.definitions import is_number
 from ..options import check_options
+from ..queries.continued_filters import ContinuedFilter
 from ..queries.filters import stored_filter, text_of
 from ..queries.operands import meant_by, stored_operand
 from ..queries.selections import ModelFilter, PlannedSelection, indexed_fields
@@ -71,7 +72,7 @@ from ..view_notation import (
 from ..writes.patches import ModelPatch
 from ..writes.writer import ModelWriter
 from .collection_indexes import CollectionIndexes
-from .collection_matches import count_tested, count_values, delete_selected, open_filtered, records_of, selected_entries
+from .collection_matches import count_tested, count_values, delete_selected, keep_matches, records_of, selected_entries
 from .model_spaces import CONDITIONS, ModelSpace, ttl_options
 
 if TYPE_CHECKING:
@@ -226,8 +227,13 @@ class ModelViewSpace(TypedSpace[Model], ModelSpace[Model, bytes]):
     # Lookups. The index selects by its own entries, and only the filter is about the objects.
 
     def find(self, name: str, value: Any, given: Options) -> Matches[Any]:
-        wanted = self.filter_of(given.get("filter"))
-        matches = open_filtered(wanted, partial(super().find, name, value, {**given, "filter": wanted.sent}))
+        token = given.get("page_token")
+        continued = ContinuedFilter(model=self.model, given=given.get("filter"), token=token)
+        wanted = self.filter_of(continued.given)
+        matches = super().find(name, value, {**given, "filter": wanted.sent, "page_token": None})
+        matches._pages.origin = None if continued.given is None else continued
+        matches._pages.begin(token, self.prefix)
+        keep_matches(wanted, matches._pages)
 
         def tested(match: Match) -> Match[Any] | None:
             found = self.decoded_match(match)

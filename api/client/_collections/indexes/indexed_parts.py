@@ -93,6 +93,11 @@ def _conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
             yield name, condition
 
 
+def tested_paths(given: Mapping[str, Any]) -> Iterator[str]:
+    """The fields that have a condition, without those inside `$elemMatch`."""
+    return (name for name, _ in _conditions(given))
+
+
 def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
     """The fields whose conditions the first field of an index may serve."""
     for name, condition in _conditions(given):

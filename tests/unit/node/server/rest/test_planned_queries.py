@@ -38,6 +38,15 @@ async def test_tokens_lead_forward_and_back_in_the_order_of_the_query():
         assert (await node.ask(query(filter="{}", page_token=forward))).problem == (422, "BAD_PAGE_TOKEN")
 
 
+async def test_a_token_continues_with_the_conditions_in_another_order():
+    first, second = '{"$or": [{"n": {"$in": [5, 1]}}, {"n": 3}]}', '{"$or": [{"n": 3}, {"n": {"$in": [1, 5]}}]}'
+    async with rest_node() as node:
+        await fill(node)
+        token = (await node.ask(query(filter=first, limit=1))).json["next_page_token"]
+        rest = (await node.ask(query(filter=second, page_token=token))).json
+        assert [each["key"] for each in rest["records"]] == ["a/3", "a/5"]
+
+
 async def test_a_sorted_page_has_its_offset_once():
     async with rest_node() as node:
         await fill(node)
