@@ -119,6 +119,7 @@ found = st.builds(
     numbers,
     numbers,
     flags,
+    blobs,
     st.dictionaries(names, numbers),
     numbers,
 )

@@ -29,6 +29,8 @@ from .values import (
     VALUE_BYTES_MAX,
     Ranked,
     Unusable,
+    from_order,
+    in_order_of,
     key_text,
     limited,
     packed,
@@ -219,10 +221,10 @@ class Extremes(Counts):
     def _read(self, text: bytes, field: Field) -> Ranked:
         value = packed(read_value(text, field))
         self.width = max(self.width, len(limited(value_text(value)).encode()))
-        return value
+        return in_order_of(self.measure, value)
 
     def text(self, slot: int) -> str:
-        return value_text(self._best[slot]) if slot in self._best else "null"
+        return value_text(from_order(self._best[slot])) if slot in self._best else "null"
 
 
 ACCUMULATORS = {Function.COUNT: Counts, Function.SUM: Sums, Function.MIN: Extremes, Function.MAX: Extremes}

@@ -92,6 +92,12 @@ class Field:
 class Measure:
     function: Function
     field: Field
+    as_text: bool = False
+    """Whether strings that are times are compared like other strings. A model says itself what is a time."""
+
+    @property
+    def reads_times(self) -> bool:
+        return not self.as_text and self.field.conversion is None
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +125,7 @@ class Aggregation:
         if self.refuse_if is not None:
             message.refuse_if = self.refuse_if.text
         for each in self.measures:
-            message.measures.add(function=f"FUNCTION_{each.function.name}", field=str(each.field))
+            message.measures.add(function=f"FUNCTION_{each.function.name}", field=str(each.field), as_text=each.as_text)
         return message
 
 
@@ -132,7 +138,7 @@ def decode_aggregation(encoded: bytes) -> Aggregation:
     check_sizes(len(message.group_by), len(message.measures))
     if any(int(each.function) not in list(map(int, Function)) for each in message.measures):
         raise invalid_aggregate("a measure has no function, or one that this node does not know")
-    measures = [Measure(Function(each.function), Field.parse(each.field)) for each in message.measures]
+    measures = [Measure(Function(each.function), Field.parse(each.field), each.as_text) for each in message.measures]
     refuse_if = parse_call_filter(message.refuse_if) if message.refuse_if else None
     return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid, refuse_if)
 

@@ -10,7 +10,7 @@ from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregateGroup, Aggreg
 from ..indexes.conversions import Conversion
 from ..slicing import Sliced
 from .aggregations import Aggregation, Function, Measure
-from .values import EXACT, Ranked, parse_result, parse_sum, unranked
+from .values import EXACT, Ranked, from_order, in_order_of, parse_result, parse_sum, unranked
 
 GROUPS_MAX = 10_000
 """The default limit on the groups of a whole result."""
@@ -52,7 +52,7 @@ class Totals:
         if measure.function is Function.COUNT:
             return self.counts[place]
         if measure.function is not Function.SUM:
-            return None if value is None else unranked(value)
+            return None if value is None else unranked(from_order(value))
         number = 0 if value is None else value
         return Decimal(number) if measure.field.conversion is Conversion.NUMBER else number
 
@@ -136,4 +136,6 @@ class Merged:
 def _parsed(measure: Measure, text: str) -> Any:
     if text == "null":
         return None
-    return parse_sum(text) if measure.function is Function.SUM else parse_result(text, measure.field)
+    if measure.function is Function.SUM:
+        return parse_sum(text)
+    return in_order_of(measure, parse_result(text, measure.field))

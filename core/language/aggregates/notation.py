@@ -62,7 +62,13 @@ class NamedAggregation:
 
     @classmethod
     def parse(
-        cls, measures: Measures, group_by: str | Sequence[str], *, skip_invalid: bool, resolve: Resolve = as_stored
+        cls,
+        measures: Measures,
+        group_by: str | Sequence[str],
+        *,
+        skip_invalid: bool,
+        resolve: Resolve = as_stored,
+        as_text: bool = False,
     ) -> Self:
         """Parses the arguments of an aggregate. A sum and an average of one field share a measure.
 
@@ -87,7 +93,7 @@ class NamedAggregation:
                 outputs.append(Output(name, operator, None, unchanged))
                 continue
             field, load = resolve(operator, without_dollar(operand))
-            place = places.setdefault(Measure(FUNCTIONS[operator], field), len(places))
+            place = places.setdefault(Measure(FUNCTIONS[operator], field, as_text), len(places))
             outputs.append(Output(name, operator, place, load))
         fields = tuple(field for field, _ in keys)
         aggregation = Aggregation(fields, tuple(places), check_bool("skip_invalid", skip_invalid))

@@ -1,4 +1,4 @@
-"""Finds times that a query has sorted as text, where that is not their order in time.
+"""Compares times that are stored as text, and finds those that a query has sorted against their order in time.
 
 "13:00+02:00" is before "12:00Z", and "12:00:00Z" before "12:00:00.5Z", but neither as text. The search reads the
 *positions* of a page, which have the encoded sort values (index_values.py), so that no record is parsed for it.
@@ -7,7 +7,7 @@
 import json
 import re
 from collections.abc import Callable, Sequence
-from datetime import datetime
+from datetime import UTC, datetime
 from itertools import pairwise
 
 from ringhold.api.errors import InvalidRequest, Reason
@@ -19,20 +19,75 @@ from .index_values import INVERTED_BYTES
 _HINT = re.compile(rb"-[0-9]{2}[T ][0-9]{2}:")
 _TIME = re.compile(rb"(?<![ -~])([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]{5,18}+(Z|[-+][0-9:]{2,5}|))\x00")
 """A whole field that is a time, and its offset. A zero byte ends the field."""
+_PARTS = re.compile(
+    r"([0-9]{4}-[0-9]{2}-[0-9]{2})[T ]([0-9]{2}:[0-9]{2})(?::([0-9]{2})(?:\.([0-9]{1,9}))?)?"
+    r"(Z|[-+][0-9]{2}(?::?[0-9]{2})?|)"
+)
+_WITHOUT_DIGITS = bytes.maketrans(b"123456789", b"0" * 9)
+_DIRECTIONS = (None, b"\x00"), (INVERTED_BYTES, b"\xff")
+"""A field that runs against the others is inverted. These undo that, and give a separator that becomes a zero byte."""
 
 
 def may_have_time(text: bytes) -> bool:
     return _HINT.search(text) is not None
 
 
+def respelled(text: str) -> str:
+    """A time in one spelling, whose order as text is that in time. Any other string is returned as it is.
+
+    >>> [respelled(each) for each in ("2026-03-01 08:00+09:00", "2026-03-01T12:00:00.5Z", "noon")]
+    ['2026-02-28T23:00:00.000000000', '2026-03-01T12:00:00.500000000', 'noon']
+    """
+    if (found := _PARTS.fullmatch(text)) is None:
+        return text
+    day, clock, seconds, fraction, offset = found.groups("00")
+    minute = f"{day}T{clock}"
+    if offset not in ("Z", "+00:00", ""):
+        try:
+            minute = datetime.fromisoformat(minute + offset).astimezone(UTC).isoformat()[: len(minute)]
+        except ValueError, OverflowError:
+            return text
+    return f"{minute}:{seconds}.{fraction:0<9}"
+
+
+def are_spelled_alike(fields: Sequence[bytes]) -> bool:
+    """Whether encoded fields, each with its end, are times of one format and offset. It needs no loop in Python.
+
+    >>> [are_spelled_alike([b"2026-03-01T12:00+01\\0", b"2027-01-01T00:00+0%d\\0" % each]) for each in (1, 2)]
+    [True, False]
+    """
+    first, joined = fields[0], b"".join(fields)
+    if (time := _TIME.search(first)) is None or joined.count(first[time.start(2) :]) != len(fields):
+        return False
+    return joined.translate(_WITHOUT_DIGITS) == first.translate(_WITHOUT_DIGITS) * len(fields)
+
+
+def first_in_time(positions: Sequence[bytes], *, descending: bool) -> bytes:
+    """The position that would come first if times were sorted as such. Empty if no position has a time."""
+    counts = [_count_spellings(positions, *each) for each in _DIRECTIONS]
+    if not any(counts):
+        return b""
+    return (max if descending else min)(positions, key=_with_times_respelled if max(counts) > 1 else bytes)
+
+
+def _count_spellings(positions: Sequence[bytes], table: bytes | None, separator: bytes) -> int:
+    joined = separator.join([*positions, b""]).translate(table)
+    return len({(len(it), it[10], zone) for it, zone in _TIME.findall(joined)}) if may_have_time(joined) else 0
+
+
+def _with_times_respelled(position: bytes) -> bytes:
+    for _ in _DIRECTIONS:  # the second inversion undoes the first
+        position = _TIME.sub(lambda time: respelled(time[0][:-1].decode()).encode() + b"\x00", position)
+        position = position.translate(INVERTED_BYTES)
+    return position
+
+
 def check_order_of_times(
     order_by: Sequence[str], positions: Sequence[bytes], value_at: Callable[[int], bytes], *, is_projected: bool
 ) -> None:
     """Raises InvalidRequest if two neighbors are in the wrong order. `value_at` returns the JSON of the nth record."""
-    # A field that runs against the others is inverted. Its separator becomes a zero byte again.
-    for table, separator in ((None, b"\x00"), (INVERTED_BYTES, b"\xff")):
-        joined = separator.join([*positions, b""]).translate(table)
-        if not may_have_time(joined) or len({(len(it), it[10], zone) for it, zone in _TIME.findall(joined)}) < 2:
+    for table, separator in _DIRECTIONS:
+        if _count_spellings(positions, table, separator) < 2:
             continue  # times of one spelling sort alike either way
         for number, pair in enumerate(pairwise(each.translate(table) + b"\x00" for each in positions)):
             if times := _times_out_of_order(*pair):

@@ -178,6 +178,7 @@ def encode_answer(answer: NodeAnswer, leader_hints: Sequence[str], request: Quer
         sort_ties=found.sort_ties,
         absent_sort_fields=found.absent_sort_fields,
         index_has_all_matches=found.index_has_all_matches,
+        next_in_time=found.next_in_time,
         sorts_arrays_by_entries=request.HasField("sort"),
         slices=slices,
         shortcuts=found.shortcuts,
@@ -236,6 +237,7 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         sent.sort_ties,
         sent.absent_sort_fields,
         sent.index_has_all_matches,
+        sent.next_in_time,
         dict(sent.shortcuts),
         sent.examined_besides,
     )

@@ -7,11 +7,13 @@ of the value. Of equal values it keeps the one that reading all records would me
 
 from bisect import bisect_left
 from collections.abc import Sequence
-from typing import NamedTuple
+from operator import itemgetter
+from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
-from ringhold.core.language.indexes.index_values import TYPED_START, ascending_value, split_fields
+from ringhold.core.language.indexes.index_values import INVERTED_BYTES, TYPED_START, ascending_value, split_fields
+from ringhold.core.language.indexes.text_times import are_spelled_alike, may_have_time, respelled
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.hash_tags import has_hash_tag
@@ -28,17 +30,19 @@ ENTRIES_PER_RECORD = 8
 SPARE_ENTRIES = 64
 """So few entries of other keys are worth reading in any case."""
 
-CHUNK_WORK = 4_096
-"""The work of finding the ends of one type in a chunk of entries."""
+DECODED_ENTRY_WORK = 1_024
 
 NULL_TYPE, TEXT_TYPE = -1, 0
 """The types without a tag (index_values.py)."""
 
+Order: TypeAlias = tuple[str, bytes]
+"""Orders values of one type as an aggregate does: a string as `respelled`, if that applies, and the encoded value."""
+
 
 class End(NamedTuple):
-    """A record with an encoded value. Ordered like this, the first of equal values is the first to be aggregated."""
+    """A record with a value. Ordered like this, the first of equal values is the first to be aggregated."""
 
-    value: bytes
+    order: Order
     turn: int
     key: bytes
     group: int
@@ -113,33 +117,53 @@ class IndexEnds:
                 end = bisect_left(keys, True, start, key=lambda each: _type_of(self._value_in(group, each)) != kind)
             if kind != NULL_TYPE:
                 self._values += end - start
-                for position in (start, end - 1):
-                    self._offer(group, keys, position)
+                of_type = keys[start:end]
+                for order, position in (yield from self._outermost(group, of_type, kind)):
+                    self._offer(kind, order, of_type, position, group)
             start = end
-            yield CHUNK_WORK
         return keys, keys, 0
 
-    def _offer(self, group: int, keys: Sequence[bytes], position: int) -> None:
+    def _outermost(self, group: int, keys: Sequence[bytes], kind: int) -> Sliced[list[tuple[Order, int]]]:
+        """The smallest and the largest value among entries of one type, each with a position that has it."""
+        reads_times = kind == TEXT_TYPE and self._index.reads_times
+        found = []
+        for position in range(len(keys)) if reads_times and self._mixes_times(keys) else (0, len(keys) - 1):
+            value = self._value_in(group, keys[position]) or b""
+            found.append(((respelled(value.decode(errors="surrogatepass")) if reads_times else "", value), position))
+            yield DECODED_ENTRY_WORK
+        return [min(found), max(found)]
+
+    def _mixes_times(self, keys: Sequence[bytes]) -> bool:
+        """Whether entries may have times in several spellings, which the index orders as text."""
+        table = INVERTED_BYTES if self._index.is_descending else None
+        if not may_have_time(b"".join(keys).translate(table)):
+            return False
+        place = self._index.place
+        start = self._skip + (len(leading_fields(keys[0][self._skip :], place)) if place else 0)
+        fields = list(map(itemgetter(slice(start, len(self._through_field(keys[0])))), keys))
+        return not are_spelled_alike([each.translate(table) for each in fields] if table else fields)
+
+    def _offer(self, kind: int, order: Order, keys: Sequence[bytes], position: int, group: int) -> None:
         """Let the value at a position replace the ends that it is beyond."""
-        value = self._value_in(group, keys[position])
-        assert value is not None
-        kind = _type_of(value)
         for is_largest in (False, True):
             known = self._ends.get((kind, is_largest))
-            if known is None or known.value == value or (value > known.value) == is_largest:
-                end = End(value, self._turn, self._first_key(keys, position), group)
-                self._ends[kind, is_largest] = min(known, end) if known and known.value == value else end
+            if known is None or known.order == order or (order > known.order) == is_largest:
+                end = End(order, self._turn, self._first_key(keys, position), group)
+                self._ends[kind, is_largest] = min(known, end) if known and known.order == order else end
 
     def _first_key(self, keys: Sequence[bytes], position: int) -> bytes:
         """The smallest key among the entries of a chunk that have the same value as the one at a position."""
-        index, skip, stored = self._index, self._skip, keys[position]
-        pair = stored[skip:]
-        value = leading_fields(pair, index.place + 1) if index.fields > 1 else pair.partition(END)[0] + END
-        head = stored[:skip] + value
+        head = self._through_field(keys[position])
         first = bisect_left(keys, head)
-        is_in_key_order = index.place + 1 == index.fields
+        is_in_key_order = self._index.place + 1 == self._index.fields
         equal = keys[first : first + 1 if is_in_key_order else bisect_left(keys, prefix_end(head))]
-        return min([each[skip:].partition(END)[2] for each in equal])
+        return min([each[self._skip :].partition(END)[2] for each in equal])
+
+    def _through_field(self, stored: bytes) -> bytes:
+        """A stored key up to the end of the measured field."""
+        index, pair = self._index, stored[self._skip :]
+        value = leading_fields(pair, index.place + 1) if index.fields > 1 else pair.partition(END)[0] + END
+        return stored[: self._skip] + value
 
     def _value_in(self, group: int, stored: bytes) -> bytes | None:
         index = self._index

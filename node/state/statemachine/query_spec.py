@@ -173,6 +173,8 @@ class MeasuredIndex(NamedTuple):
     fields: int
     place: int
     is_descending: bool
+    reads_times: bool
+    """Whether strings that are times are compared as such, unlike in the index."""
     omits_nulls: bool
     """Whether the matches without a value have no entry. All keys of the plan's source then match."""
     has_other_keys: bool

@@ -11,11 +11,12 @@ from model.cluster import client_of
 from pydantic import BaseModel
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold import Conflict, Index, Set
+from ringhold import Conflict, Index, Right, Set
 from ringhold.node.requests.query.execution import aggregates
 from ringhold.node.state.reading.aggregates import AggregatePage
 from ringhold.node.state.reading.filtered_queries import RecordTester
 from ringhold.node.state.reading.index_ends import IndexEnds
+from ringhold.ring.access import Permissions
 
 pytestmark = pytest.mark.long
 
@@ -156,3 +157,17 @@ async def test_an_array_of_one_value_is_not_taken_for_that_value(is_written_firs
         await client.rebuild_index("a")
         found = await everything.aggregate({"most": {"$max": "a"}})
         assert (found["most"], found.examined) == (9, 3)
+
+
+@virtual_time
+async def test_only_an_index_that_is_open_to_the_user_is_read(monkeypatch):
+    """Its entries count in `examined`, which must not tell of hidden keys."""
+    page = aggregates.Aggregates.page
+    async with client_of() as client:
+        await store(client, {f"r/{n}": {"a": n} for n in range(20)})
+        await client.create_index("a", prefix="r/", fields=["a"])
+        for readable, indexes, is_read in [(b"r/", (b"a",), True), (b"r/1", (b"a",), False), (b"r/", (), False)]:
+            user = Permissions("ann", {Right.READ: (readable,), Right.QUERY: indexes})
+            monkeypatch.setattr(aggregates.Aggregates, "page", lambda *given, user=user: page(*given[:4], user))
+            found = await client.query(prefix="r/1", allow_scan=True).aggregate({"most": {"$max": "a"}})
+            assert (found["most"], found.total.count, found.examined > 11) == (19, 11, is_read)

@@ -93,7 +93,7 @@ class ModelAggregation:
         self._zoned: list[ZonedField] = []
         self._skip_invalid = skip_invalid
         self.doubts: list[list[Written] | None] = []
-        parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid)
+        parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid, as_text=True)
         self.stored = parse(resolve=lambda *asked: self._resolve(*asked)[1:])
         self.loaded = parse(resolve=self._resolve_loaded)
 

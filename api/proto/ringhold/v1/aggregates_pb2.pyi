@@ -20,7 +20,7 @@ class Aggregation(_message.Message):
     def __init__(self, group_by: _Optional[_Iterable[str]] = ..., measures: _Optional[_Iterable[_Union[Measure, _Mapping]]] = ..., skip_invalid: bool = ..., refuse_if: _Optional[str] = ...) -> None: ...
 
 class Measure(_message.Message):
-    __slots__ = ("function", "field")
+    __slots__ = ("function", "field", "as_text")
     class Function(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         FUNCTION_UNSPECIFIED: _ClassVar[Measure.Function]
@@ -35,9 +35,11 @@ class Measure(_message.Message):
     FUNCTION_MAX: Measure.Function
     FUNCTION_FIELD_NUMBER: _ClassVar[int]
     FIELD_FIELD_NUMBER: _ClassVar[int]
+    AS_TEXT_FIELD_NUMBER: _ClassVar[int]
     function: Measure.Function
     field: str
-    def __init__(self, function: _Optional[_Union[Measure.Function, str]] = ..., field: _Optional[str] = ...) -> None: ...
+    as_text: bool
+    def __init__(self, function: _Optional[_Union[Measure.Function, str]] = ..., field: _Optional[str] = ..., as_text: bool = ...) -> None: ...
 
 class AggregatePart(_message.Message):
     __slots__ = ("groups", "skipped")

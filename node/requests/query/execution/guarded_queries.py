@@ -24,7 +24,7 @@ from ringhold.api.limits import KIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.parsing import Filter
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
-from ringhold.core.language.indexes.text_times import may_have_time
+from ringhold.core.language.indexes.text_times import first_in_time, may_have_time
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.merge import Match, NodeMatches, response_bytes
 from ringhold.core.wire.positions import QueryCursor
@@ -431,9 +431,12 @@ def results_of(
         matches = [(pair.partition(END)[2], row) for pair, row in ordered]
     elif not asked.order.fields and not planned.plan.spec.source.index:
         matches.sort()
-    matches = matches[: request.limit or None]
     if asked.order.fields and not request.sort_fields and len(matches) > 1 and (yield from have_times(matches)):
-        check_times(request, (yield from in_order(matches, asked.order, planned)))
+        ordered = yield from in_order(matches, asked.order, planned)
+        page = ordered[: request.limit or None]
+        following = first_in_time([pair for pair, _ in ordered[len(page) :]], descending=asked.order.descending)
+        check_times(request, page, following)
+    matches = matches[: request.limit or None]
     return (yield from projected(matches, request.fields)) if request.fields else matches
 
 

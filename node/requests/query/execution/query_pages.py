@@ -70,7 +70,7 @@ from .pipeline_types import (
     plan_checksum,
 )
 from .responses import describe, explain_choice, explain_sort, fill_messages, fill_stored
-from .sort_fields import SortFieldCheck, check_times
+from .sort_fields import SortFieldCheck, check_sorted_times, check_times
 from .sort_warnings import SCANS_FOR_GAPS, warnings_of
 from .visible_matches import skipping_until
 
@@ -275,7 +275,9 @@ class QueryService:
     ) -> None:
         """Refuse an order that can't be meant, and warn of a slow one."""
         request, context = call.request, call.context
-        if not request.stored_format:  # the Python client also merges pages itself, so it checks them all
+        if (
+            sort is None and not request.stored_format
+        ):  # the Python client also merges pages itself, so it checks them all
             check_times(request, found.page.matches)
         if sort is not None:
             response.warnings.extend(await with_pauses(warnings_of(sort, found.sorted_parts)))
@@ -285,13 +287,19 @@ class QueryService:
     async def _read_after_offset(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> Skipped:
         context, scatter_gather = call.context, self._pipeline.scatter_gather
         if not call.cursor.skip:
-            return Skipped(await self._pipeline.page(selection, spec, context), b"", 0)
+            return Skipped(await self._read(call, selection, spec), b"", 0)
         if context.leaders_asked:
             return Skipped(QueryResult(partial_header=NO_PARTIAL_RESULT), b"", call.cursor.skip)
         clock = scatter_gather.router.clock
         stop_at = skipping_until(clock, context.deadline)
-        read = partial(self._pipeline.page, selection, context=context)
+        read = partial(self._read, call, selection)
         return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, scatter_gather.limits)
+
+    async def _read(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> QueryResult:
+        found = await self._pipeline.page(selection, spec, call.context)
+        if found.sorted_parts:
+            check_sorted_times(call.request, found.page.matches, found.sorted_parts, descending=spec.source.descending)
+        return found
 
     def _sort_id(self, call: QueryCall) -> bytes:
         """The id by which a retry finds its running sort. Unless the client sends one, only this gateway knows it."""

@@ -7,7 +7,7 @@ lack it, one page of a scan looks for a record that has a field of that name.
 import json
 from collections.abc import Iterator, Sequence
 from functools import reduce
-from operator import and_
+from operator import and_, gt, lt
 
 from ringhold.api.errors import TRANSIENT_ERRORS
 from ringhold.api.proto.ringhold.v1.kv_pb2 import ScanRequest
@@ -15,7 +15,7 @@ from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.core.language.filters.conditions import And, Condition, Exists, Not, Or
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.sort_orders import notation_advice
-from ringhold.core.language.indexes.text_times import check_order_of_times
+from ringhold.core.language.indexes.text_times import check_order_of_times, first_in_time
 from ringhold.core.language.values.paths import Path, names_of, path_text
 from ringhold.core.wire.merge import Match, NodeMatches
 from ringhold.node.state.statemachine.encoding import value_in_row
@@ -99,10 +99,28 @@ def tests_existence(condition: Condition, path: Path) -> bool:
     return isinstance(condition, Exists) and condition.path == path
 
 
-def check_times(request: QueryRequest, matches: Sequence[Match]) -> None:
-    """Raises InvalidRequest if a page has sorted times as text, and wrongly. A model says itself what is a time."""
-    if request.order_by and not request.sort_fields:
-        positions, is_projected = [pair for pair, _ in matches], bool(request.fields)
+def check_times(request: QueryRequest, matches: Sequence[Match], following: bytes = b"") -> None:
+    """Raises InvalidRequest if a page has sorted times as text, and wrongly. A model says itself what is a time.
+
+    `following` is the `first_in_time` of the pairs after the page, as far as they are known.
+    """
+    if request.order_by and not request.sort_fields and matches:
+        positions = [pair for pair, _ in matches] + ([following] if following else [])
+        has_rows = bool(matches[0][1])  # a large offset skips only pairs
         check_order_of_times(
-            request.order_by, positions, lambda number: value_in_row(matches[number][1]), is_projected=is_projected
+            request.order_by,
+            positions,
+            lambda number: value_in_row(matches[number][1]) if has_rows else b"{}",
+            is_projected=bool(request.fields) or not has_rows,
         )
+
+
+def check_sorted_times(
+    request: QueryRequest, page: Sequence[Match], answers: Sequence[NodeMatches], *, descending: bool
+) -> None:
+    """`check_times` for a sort in memory. It has seen all values, so a page also fails if it lacks an earlier time."""
+    if page and not request.sort_fields:
+        last, is_after = page[-1][0], lt if descending else gt
+        rest = [pair for each in answers for pair, _ in each.matches if is_after(pair, last)]
+        rest += [each.next_in_time for each in answers if each.next_in_time]
+        check_times(request, page, first_in_time(rest, descending=descending))

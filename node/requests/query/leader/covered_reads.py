@@ -75,11 +75,11 @@ def with_measured_index(spec: QuerySpec, viewed: ViewedGroups) -> Sliced[QuerySp
 
 def measured_field(aggregation: Aggregation) -> IndexField | None:
     """The only field of an aggregation that needs just its ends, and the number of values and records."""
-    fields = {each.field for each in aggregation.measures}
+    fields = {(each.field, each.as_text) for each in aggregation.measures}
     needs_records = aggregation.group_by or aggregation.skip_invalid or aggregation.refuse_if is not None
     if needs_records or len(fields) != 1 or any(each.function is Function.SUM for each in aggregation.measures):
         return None
-    (field,) = fields
+    ((field, _),) = fields
     return None if field.period else field.stored
 
 
@@ -106,6 +106,7 @@ def _measured_index(
         fields=len(definition.fields),
         place=place,
         is_descending=place in definition.descending,
+        reads_times=aggregate.aggregation.measures[0].reads_times,
         omits_nulls=takes_all,
         has_other_keys=aggregate.prefix != definition.prefix or bool(aggregate.hash_tag),
     )

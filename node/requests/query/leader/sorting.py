@@ -18,6 +18,7 @@ from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.language.indexes.field_values import NotIndexable, Row
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.indexes.sort_values import sort_values
+from ringhold.core.language.indexes.text_times import first_in_time
 from ringhold.core.language.slicing import WORK_PER_STEP, Sliced, Surcharge
 from ringhold.core.language.values.paths import path_text
 from ringhold.core.wire.merge import Match, NodeMatches, response_bytes
@@ -37,6 +38,9 @@ CHUNK_MATCHES_MAX = 1_000
 CHUNK_BYTES_MAX = MIB
 """The source is read in chunks of this size. Smaller ones need less memory, but more seeks."""
 
+DROPPED_AT_ONCE = 64
+"""The pairs that a page has no room for are searched for times in batches, which must fit into a slice."""
+
 Read: TypeAlias = Callable[[Sequence[int], QuerySpec], Sliced[Any]]
 """Gives the NodeMatches of some groups for a query that does not sort, always from the same view."""
 
@@ -51,10 +55,12 @@ class BestMatches:
         self._size = 0
         self.first_dropped: bytes | None = None
         """No later pair may be kept, even if it has room: the answer would have a gap."""
+        self._dropped: list[bytes] = []
 
     def add(self, pair: bytes, row: bytes) -> None:
         dropped = self.first_dropped
         if dropped is not None and (pair < dropped if self._descending else pair > dropped):
+            self._drop(pair)
             return
         kept, limits = self._ascending, self._limits
         insort(kept, (pair, row))
@@ -63,6 +69,16 @@ class BestMatches:
             last = kept.pop(0 if self._descending else -1)
             self._size -= response_bytes([last])
             self.first_dropped = last[0]
+            self._drop(last[0])
+
+    def _drop(self, pair: bytes) -> None:
+        self._dropped.append(pair)
+        if len(self._dropped) >= DROPPED_AT_ONCE:
+            self._dropped = list(filter(None, [self.next_in_time()]))
+
+    def next_in_time(self) -> bytes:
+        """The dropped pair by which the gateway sees whether times, sorted as text, have put a wrong match first."""
+        return first_in_time(self._dropped, descending=self._descending)
 
     def in_order(self) -> list[Match]:
         return self._ascending[::-1] if self._descending else self._ascending
@@ -122,6 +138,7 @@ class SortedPage:
             self.examined,
             sort_work=self.cost.work,
             absent_sort_fields=self._absent.bits,
+            next_in_time=self.best.next_in_time(),
         )
 
     def _add_all(self, read: Read, groups: Sequence[int]) -> Sliced[None]:

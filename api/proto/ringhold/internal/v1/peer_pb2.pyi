@@ -872,7 +872,7 @@ class GroupCount(_message.Message):
     def __init__(self, group: _Optional[int] = ..., pairs: _Optional[int] = ..., last: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[IndexCount, _Mapping]]] = ..., values: _Optional[_Iterable[bytes]] = ..., value_counts: _Optional[_Iterable[int]] = ..., mark: _Optional[bytes] = ...) -> None: ...
 
 class QueryReply(_message.Message):
-    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries", "slices", "is_stopped", "shortcuts", "examined_besides")
+    __slots__ = ("pairs", "rows", "has_more", "refused_groups", "leader_hints", "behind_ms", "lost_groups", "counts", "examined", "read_until", "catalog", "is_narrowed", "sort_work", "sort_ties", "absent_sort_fields", "is_sorting", "index_has_all_matches", "sorts_arrays_by_entries", "next_in_time", "slices", "is_stopped", "shortcuts", "examined_besides")
     class ShortcutsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -898,6 +898,7 @@ class QueryReply(_message.Message):
     IS_SORTING_FIELD_NUMBER: _ClassVar[int]
     INDEX_HAS_ALL_MATCHES_FIELD_NUMBER: _ClassVar[int]
     SORTS_ARRAYS_BY_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_IN_TIME_FIELD_NUMBER: _ClassVar[int]
     SLICES_FIELD_NUMBER: _ClassVar[int]
     IS_STOPPED_FIELD_NUMBER: _ClassVar[int]
     SHORTCUTS_FIELD_NUMBER: _ClassVar[int]
@@ -920,11 +921,12 @@ class QueryReply(_message.Message):
     is_sorting: bool
     index_has_all_matches: bool
     sorts_arrays_by_entries: bool
+    next_in_time: bytes
     slices: int
     is_stopped: bool
     shortcuts: _containers.ScalarMap[str, int]
     examined_besides: int
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., next_in_time: _Optional[bytes] = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")

@@ -18,6 +18,7 @@ from ringhold.node.state.statemachine.encoding import StoredRecord
 from ringhold.node.state.statemachine.expiry import ReadTime
 from ringhold.node.state.statemachine.query_spec import (
     AggregateSpec,
+    MeasuredIndex,
     Output,
     PageLimits,
     QuerySpec,
@@ -164,3 +165,15 @@ def test_a_damaged_row_is_an_error(route):
     del engine.rows[row_key(1, b"k")]
     with pytest.raises(RowsDamaged, match="no row"):
         page(engine, [1], ROUTES["range"])
+
+
+def test_an_expired_record_is_no_end_of_an_index():
+    engine = DictEngine()
+    for key, value, expiry_ms in [(b"live", "b", 0), (b"gone", "c", 5)]:
+        store(engine, 1, key, entries=[value.encode()], expiry_ms=expiry_ms, m=value)
+    measured = MeasuredIndex(Source("i", Bounds(b"", b"")), 1, 0, False, False, True, False)
+    largest = NamedAggregation.parse({"m": {"$max": "m"}}, [], skip_invalid=False).aggregation
+    spec = SCAN.with_result(aggregate=AggregateSpec(largest, b"", b"", {}, measured=measured))
+    for times, expected in [(NO_TTL, (2, [2], ['"c"'])), ({1: ReadTime(10, 10)}, (1, [1], ['"b"']))]:
+        (group,) = AggregatePart.FromString(page(engine, [1], spec, times)[0].part).groups
+        assert (group.count, group.counts, group.values) == expected

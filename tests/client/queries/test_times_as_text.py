@@ -1,0 +1,98 @@
+"""Without an index, the first of some times that are stored as text is the right one, or the query fails."""
+
+import random
+from collections import Counter
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta, timezone
+
+import pytest
+from client.queries.test_planned_queries import keys_of, store
+from model.cluster import client_of
+from support.virtual_time import virtual_time
+
+from ringhold import InvalidRequest
+
+pytestmark = pytest.mark.long
+
+NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
+MIXED = {"r/early": {"at": "2026-03-01T10:00:00+09:00"}, "r/late": {"at": "2026-03-01T05:00:00Z"}}
+EXTREMES = {"first": {"$min": "at"}, "last": {"$max": "at"}}
+
+
+def spelled(dice, moment, offsets):
+    text = moment.astimezone(timezone(timedelta(hours=dice.choice(offsets)))).isoformat()
+    return text.replace("+00:00", "Z")
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@virtual_time
+async def test_a_page_fails_exactly_if_text_would_give_another_one(nodes):
+    """Whichever nodes have the records, and also for a later field that runs against the first."""
+    dice, outcomes = random.Random(nodes), Counter()
+    async with client_of(nodes) as client:
+        for number in range(12):
+            prefix, offsets = f"{number}/", dice.choice([[0], [0], [2], [0, 1], [-11, 0, 9]])
+            step = timedelta(seconds=dice.choice([0.5, 1_800, 50_000]))
+            times = {f"{prefix}{n}": NOON + n * step for n in dice.sample(range(200), dice.choice([3, 8, 90]))}
+            texts = {key: spelled(dice, each, offsets) for key, each in times.items()}
+            await store(client, {key: {"g": 1, "at": each} for key, each in texts.items()})
+            for order in (["at"], ["-at"], ["g", "-at"], ["-g", "at"]):
+                limit, offset = dice.choice([(1, 0), (1, 0), (2, 0), (1, 1)])
+                by_time, by_text = (
+                    sorted(times, key=each.get, reverse=order[-1] == "-at")[: offset + limit] for each in (times, texts)
+                )
+                query = client.query(prefix=prefix, order_by=order, limit=limit, offset=offset)
+                outcomes[by_time == by_text] += 1
+                if by_time == by_text:
+                    assert [key.decode() for key in await keys_of(query)] == by_time[offset:]
+                else:
+                    with pytest.raises(InvalidRequest, match="sort by at:datetime"):
+                        await keys_of(query)
+            expected = {"first": texts[min(times, key=times.get)], "last": texts[max(times, key=times.get)]}
+            everything = client.query(prefix=prefix, allow_scan=True)
+            assert (await everything.aggregate(EXTREMES)).total.values == expected
+            assert (await everything.aggregate(EXTREMES, group_by="g")).total.values == expected
+    assert min(outcomes[True], outcomes[False]) > 5
+
+
+@pytest.mark.parametrize("fields", [["at"], ["-at"], ["g", "at"], ["g", "-at", "x"]])
+@virtual_time
+async def test_an_index_on_the_text_changes_no_minimum_or_maximum(fields):
+    """All records are in one partition, so that the extremes are between the ends of its entries."""
+    times = ["01:00:00-03:00", "10:00:00+09:00", "11:00:00-03:00", "12:00:00+09:00"]
+    async with client_of() as client:
+        await client.create_index("at", prefix="r/", fields=fields)
+        await store(client, {f"r/{{t}}{each}": {"g": 1, "at": f"2026-03-01T{each}"} for each in times})
+        found = await client.query({"g": 1} if "g" in fields else {}, prefix="r/", allow_scan=True).aggregate(EXTREMES)
+        assert (found["first"][11:], found["last"][11:]) == (times[1], times[2])
+        assert found.examined > len(times)
+
+
+@virtual_time
+async def test_the_first_match_of_a_transaction_or_a_patch_is_checked_too():
+    async with client_of() as client:
+        await store(client, MIXED)
+        records = client.namespace("r/").with_codec("json")
+
+        async def latest(transaction):
+            return await transaction.query(prefix="r/", order_by="-at", allow_scan=True).first()
+
+        with pytest.raises(InvalidRequest, match="sort by at:datetime"):
+            await client.transaction(latest)
+        with pytest.raises(InvalidRequest, match="sort by at:datetime"):
+            await records.query({}, order_by="-at", allow_scan=True).patch_first({"taken": True})
+        assert (await records.query(order_by="-at:datetime").first()).key == b"late"
+
+
+@dataclass
+class Line:
+    at: str
+
+
+@virtual_time
+async def test_a_string_of_a_model_is_text():
+    async with client_of() as client:
+        await store(client, MIXED)
+        lines = client.collection(Line, prefix="r/")
+        assert (await lines.query(order_by="-at").first()).key == b"early"
+        assert (await lines.query(allow_scan=True).aggregate(EXTREMES))["last"] == MIXED["r/early"]["at"]
