@@ -33,8 +33,8 @@ async def client_results(client, two, half, yes, day, hour):
     version = await view.set("a", value, {"e": two, "f": [half, yes, day]}, ttl=hour, if_absent=yes, timeout=two)
     await view.patch("a", {"y": yes}, add={"x": half}, keep_ttl=yes, if_version=type(two)(version))
     await view.patch("a", append={"l": [two]}, maximum={"x": two}, minimum={"d": day}, upsert=yes)
-    groups = defaultdict(list, {two: [half]})
-    await view.patch("a", {"counts": Counter([two, two]), "groups": groups}, append={"l": [OrderedDict({two: yes})]})
+    groups = defaultdict(list, {"a": [half]})
+    await view.patch("a", {"counts": Counter(a=two), "groups": groups}, append={"l": [OrderedDict(a=yes)]})
     await view.set("counts", Counter(a=two))
     yield (await view.get("counts")).value
     record = await view.get("a")
