@@ -11,6 +11,8 @@ from model.cluster import client_of
 from pydantic import BaseModel, model_validator
 from support.virtual_time import virtual_time
 
+from ringhold import Codec
+
 TICKS = count()
 
 
@@ -52,9 +54,11 @@ async def test_every_write_stores_what_a_validator_fills_in_once(model):
 
     async with client_of() as client:
         tickets = client.collection(model, prefix="t/")
+        view = client.namespace("t/").with_codec(Codec.json(model))
         for write in (
             lambda: tickets.patch("1", {"status": "closed"}),
             lambda: tickets.update("1", close),
+            lambda: view.update("1", close),
             lambda: tickets.set("1", close(model())),
             lambda: tickets.transaction(lambda txn: txn.patch("1", {"status": "closed"})),
         ):

@@ -126,7 +126,7 @@ class ModelWriter:
             as_stored = with_computed(self.model, as_stored)
             differing = list(differences(value, loaded))
             if as_stored != as_given or differing:
-                self._check_losses(loaded, as_stored, differing, validated, over, as_given=as_given)
+                self._check_losses(loaded, as_given, as_stored, differing, validated, over)
         except ModelMismatch as error:
             missing = next((each for each in missing_values_in(value) if each.field == error.field), None)
             if missing is None or missing.name == INFINITY:  # an infinity is no missing value
@@ -137,17 +137,15 @@ class ModelWriter:
     def _check_losses(
         self,
         loaded: Any,
+        as_given: bytes,
         rewritten: bytes,
         differing: list[ObjectDifference],
         validated: Collection[Path],
         over: LoadedRecord | None,
-        *,
-        as_given: bytes | None = None,
     ) -> None:
         """A difference is harmless if validation in Python makes it too. Any other is a loss.
 
-        Only a loss that the model explains can be allowed. `rewritten` is the JSON of the `loaded` object. If that
-        is what will be stored, `as_given` is the JSON that it was loaded from.
+        Only a loss that the model explains can be allowed. The JSON `as_given` was `loaded`, and then `rewritten`.
         """
         unstable = self._unstable_fields(loaded, rewritten)
         by_path = {each.path: each for each in differing}
@@ -157,7 +155,7 @@ class ModelWriter:
             if over is None or (path in by_path and is_assigned(loaded, by_path[path], validated, over))
         }
         unexplained = self._unexplained(loaded, [each for each in differing if each.path not in unstable], validated)
-        if unexplained and as_given is not None:
+        if unexplained:
             # A validator that fills in a time or an ID gives Python another one, but keeps the one that is stored.
             generated = {each.path for each in differences(loaded, self.load(as_given))}
             unexplained = [each for each in unexplained if each.path not in generated]
