@@ -37,7 +37,7 @@ class Problem(Enum):
     ROUNDED = (
         "the record {key} has a number or a time with more digits than Python reads, and the new value has an equal "
         "one that may stand for it. To keep the digits, use the values that update() or a transaction gives you, "
-        "which copy() and deepcopy() preserve. To round them, replace the record with a plain set()"
+        "and copy only the objects around them. To round them, replace the record with a plain set()"
     )
     UNTRIED = (
         "the model's validators read too many undeclared fields of the record {key} to tell them from unknown ones, "
