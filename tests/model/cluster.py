@@ -22,6 +22,7 @@ from simulation.world.machines import Machine
 from simulation.world.trace import Trace
 from simulation.world.wiring import Wiring
 from support.call_server import dispatcher_of
+from support.shortcuts import forced_ways
 
 import ringhold.api.client._async.transactions
 import ringhold.api.client._core.long_batch  # noqa: F401 - `replaced` reaches only modules that are imported
@@ -88,6 +89,8 @@ class ModelCluster:
         with ExitStack() as stack:
             for name, value in self._world.constants.items():
                 stack.enter_context(replaced(name, value))
+            if self._world.forces_ways:
+                stack.enter_context(forced_ways(random.Random(f"ways {self._world.seed}"), 0.8))
             stack.enter_context(replaced("now_s", asyncio.get_running_loop().time, "ringhold.api.client."))
             stack.enter_context(replaced("suspended_s", lambda: 0.0, "ringhold.api.client."))
             stack.enter_context(patch("random.SystemRandom", lambda: self.rng))

@@ -9,7 +9,7 @@ from simulation.checkers.index_model import Definition
 
 from . import filters
 from .calls import Session
-from .query_calls import QuietQuery
+from .query_calls import CreateIndex, QuietQuery
 from .reference import Model, Refused, derived, rank
 from .worlds import PREFIXES, Dice, Palette, World
 
@@ -121,6 +121,19 @@ class OrderedQuery(QuietQuery):
         places.sort(key=lambda each: each[:-1], reverse=self.order == "-n")
         keys = list(dict.fromkeys(key for *_, key in places))
         return tuple((key, model.get(key)) for key in keys[self.offset :])
+
+
+def draw_with_rivals(world: World) -> list[QuietQuery]:
+    """Two indexes, and queries that both serve. Random calls seldom bring these together."""
+    if not world.forces_ways:
+        return []
+    dice = Dice(f"rivals {world.seed}")
+    calls: list[QuietQuery] = [CreateIndex(name, Definition(b"", (name,))) for name in ("u", "n")]
+    for _ in range(3):
+        texts = dice.choice(("a", "ab", {"$in": ["a", "ab", "b"]}, {"$gte": "a", "$lt": "b"}))
+        numbers = dice.choice((2, {"$in": [1, 2, "2"]}, {"$gt": -1, "$lte": 2.5}))
+        calls.append(PlannedQuery(json.dumps({"u": texts, "n": numbers}), dice.choice(PREFIXES), dice.choice((1, 20))))
+    return calls
 
 
 PLANNED_CALLS = (PlannedQuery, OrderedQuery)

@@ -76,6 +76,8 @@ class World:
     """Fields of `ClientConfig`."""
     drops_anchors: bool = False
     """Writes reach the nodes with only their request ID, like those of a stock gRPC client."""
+    forces_ways: bool = False
+    """Leaders read through another index wherever they may, in place of comparing the costs."""
 
     @property
     def value_bytes_max(self) -> int:
@@ -124,9 +126,8 @@ def draw_world(seed: int) -> World:
     # On slow disks a write may stay in doubt, and the model does not know that the later chunks then fail.
     if not has_slow_disks and "batch_operations_max" not in limits and Dice(f"chunks {seed}").chance(0.5):
         constants["NODE_LIMITS"] = Limits(batch_operations_max=4)  # the client cuts longer batches
-    return World(
-        seed, dice.choice((1, 1, 1, 3)), has_slow_disks, limits, constants, client, drops_anchors=seed % 5 == 0
-    )
+    nodes, forces_ways = dice.choice((1, 1, 1, 3)), Dice(f"ways {seed}").chance(0.6)
+    return World(seed, nodes, has_slow_disks, limits, constants, client, seed % 5 == 0, forces_ways)
 
 
 class Dice(random.Random):

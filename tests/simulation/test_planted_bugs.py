@@ -14,6 +14,7 @@ from simulation.bugs.bug_tests import (
 from simulation.bugs.build_bugs import BUILD_BUGS
 from simulation.bugs.planted_bugs import ALL_BUGS
 from simulation.bugs.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
+from simulation.bugs.shortcut_bugs import RARE_SHORTCUT_BUGS, SHORTCUT_BUGS
 from simulation.world import seams
 from simulation.world.patches import patched
 
@@ -48,5 +49,5 @@ def test_every_planted_bug_has_a_test() -> None:
         *TRANSACTION_SCRIPTS,
         *RAFT_SCENARIOS,
         *COPY_VIOLATIONS,
-        *(bug.__name__ for bug in BUILD_BUGS),
+        *(bug.__name__ for bug in (*BUILD_BUGS, *SHORTCUT_BUGS, *RARE_SHORTCUT_BUGS)),
     }

@@ -1,7 +1,8 @@
 """Assigns planted bugs to the tests that detect them.
 
 Every bug must appear in `FOUND_BY_FEW_SEEDS`, `FOUND_BY_MORE_SEEDS`, `COPY_VIOLATIONS`, `RAFT_SCENARIOS`, `BUILD_BUGS`
-or a table in script_tables.py. An error such as `TypeError` is not a detection: the patch no longer fits the code.
+or a table in shortcut_bugs.py or script_tables.py. An error such as `TypeError` is not a detection: the patch no longer
+fits the code.
 """
 
 from ..world.workers import WorkerPool

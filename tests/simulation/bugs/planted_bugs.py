@@ -32,6 +32,7 @@ from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
 from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
 from .resolve_bugs import RESOLVE_BUGS
 from .retry_bugs import RETRY_BUGS
+from .shortcut_bugs import RARE_SHORTCUT_BUGS, SHORTCUT_BUGS
 from .storage_bugs import RARE_STORAGE_BUGS, STORAGE_BUGS
 from .transaction_bugs import TRANSACTION_BUGS
 from .validation_bugs import VALIDATION_BUGS
@@ -237,6 +238,7 @@ BUGS: dict[str, PlantedBug] = {
         *RESOLVE_BUGS,
         *INDEX_BUGS,
         *BUILD_BUGS,
+        *SHORTCUT_BUGS,
         *BACKUP_BUGS,
         *JOURNAL_BUGS,
         *STANDBY_BUGS,
@@ -247,6 +249,13 @@ BUGS: dict[str, PlantedBug] = {
 
 ALL_BUGS: dict[str, PlantedBug] = BUGS | {
     bug.__name__: bug
-    for bug in (*RARE_RAFT_BUGS, *RARE_STORAGE_BUGS, *RARE_REBALANCE_BUGS, *TRANSACTION_BUGS, *VALIDATION_BUGS)
+    for bug in (
+        *RARE_RAFT_BUGS,
+        *RARE_STORAGE_BUGS,
+        *RARE_REBALANCE_BUGS,
+        *RARE_SHORTCUT_BUGS,
+        *TRANSACTION_BUGS,
+        *VALIDATION_BUGS,
+    )
 }
 """Also those that are left to scripts and scenarios of Raft, because dozens of seeds may not detect them."""

@@ -6,6 +6,7 @@ from ..workloads.backup_scripts import backup_outlasts_a_restore, draw_for_backu
 from ..workloads.build_scripts import draw_for_races
 from ..workloads.index_scripts import draw_for_indexes, index_is_built_twice
 from ..workloads.mixed_run import MixedRun, MixedScript
+from ..workloads.shortcut_scripts import draw_for_shortcuts
 from ..workloads.standby_scripts import draw_for_standby, rivals_share_a_standby
 from ..workloads.swarm import Draw, Drawing
 from .backup_bugs import BACKUP_BUGS
@@ -16,6 +17,7 @@ from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .planted_bugs import PlantedBug
 from .queue_bugs import QUEUE_BUGS
 from .retry_bugs import RETRY_BUGS
+from .shortcut_bugs import SHORTCUT_BUGS
 from .transaction_bugs import TRANSACTION_BUGS
 
 
@@ -52,10 +54,8 @@ def draw_for_retries(seed: int) -> Draw:
 
 
 def search_for(bug: PlantedBug) -> Search:
-    if bug in RETRY_BUGS:
-        return Search(draw_for_retries)
-    if bug in QUEUE_BUGS:
-        return Search(draw_for_queue)
+    if bug in (*RETRY_BUGS, *QUEUE_BUGS):
+        return Search(draw_for_retries if bug in RETRY_BUGS else draw_for_queue)
     if bug is writers_resumed_late:
         return Search(draw_for_throttling)
     if bug in COPY_BUGS:
@@ -64,6 +64,8 @@ def search_for(bug: PlantedBug) -> Search:
         return Search(draw_for_indexes, index_is_built_twice)
     if bug in BUILD_BUGS:
         return Search(draw_for_races, BUILD_BUGS[bug][0])
+    if bug in SHORTCUT_BUGS:
+        return Search(draw_for_shortcuts, SHORTCUT_BUGS[bug][0])
     if bug in BACKUP_BUGS:
         return Search(draw_for_backups, backup_outlasts_a_restore)
     if bug in JOURNAL_BUGS:

@@ -38,8 +38,11 @@ class Summing(NamedTuple):
         path = rng.choice(sorted({each.fields[0] for each in declared} & PATHS) or sorted(PATHS))
         indexed = {path: rng.choice((rng.choice(texts), {"$in": rng.sample(texts, 3)}, {"$gte": rng.choice(texts)}))}
         wanted = indexed if rng.random() < 0.7 else filters.draw_filter(rng, words)
-        written = json.dumps({"$and": [wanted, {"write": {"$prefix": "#"}}]})
-        return cls(rng.choice((b"order/", b"order/", b"user/", b"order/{0}")), b"1" * (rng.random() < 0.1), written)
+        return cls.of(wanted, rng.choice((b"order/", b"order/", b"user/", b"order/{0}")), b"1" * (rng.random() < 0.1))
+
+    @classmethod
+    def of(cls, wanted: Any, prefix: bytes, hash_tag: bytes) -> "Summing":
+        return cls(prefix, hash_tag, json.dumps({"$and": [wanted, {"write": {"$prefix": "#"}}]}))
 
     def request(self) -> AggregateRequest:
         criteria = Criteria(filter=self.filter, prefix=self.prefix, hash_tag=self.hash_tag, allow_scan=True)

@@ -6,9 +6,12 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
+from support.shortcuts import kind_of
+
 from ringhold.node.cluster.peers.exchange import RequestLost, RequestNotSent
 from ringhold.node.cluster.replication.pending import AnchorOutOfRange, NotLeader
 from ringhold.node.requests.query.execution.scatter_gather import PageQuestion
+from ringhold.node.requests.query.leader.way_choice import WayChoice
 from ringhold.node.requests.router.retries import Attempts
 from ringhold.node.state.statemachine.dedupe import DedupeTable
 from ringhold.node.state.statemachine.encoding import Verdict
@@ -20,7 +23,17 @@ from .raft_probes import RAFT_PROBES
 from .rebalance_probes import REBALANCE_PATHS, REBALANCE_PROBES
 from .storage_probes import DESTROYED_BY, ROWS_DAMAGED_BY, STORAGE_PROBES
 
+WAY_PATHS = (
+    *(f"way of {read}: {way}" for read in ("a page", "a count", "an aggregate") for way in ("listed", "followed")),
+    "way of a sort: listed",
+    "way of a sort: in order",
+    "way changed within a read",
+    "count proved by entries",
+    "extremes sought in an index",
+)
+
 RARE_PATHS = (
+    *WAY_PATHS,
     *DESTROYED_BY.values(),
     *REBALANCE_PATHS,
     *ROWS_DAMAGED_BY.values(),
@@ -171,6 +184,8 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
         (seams.PAGE_CALLS_MERGE_PARTIAL_RESULTS, partial(count_results, "shares merged by a client")),
         (seams.PASSES_BEGIN, count_shared_passes),
+        (seams.WAY_CHOICE_REPORTED, count_ways),
+        (seams.LOCAL_QUERY_REFINED, count_covered_reads),
         *RAFT_PROBES,
         *STORAGE_PROBES,
         *REBALANCE_PROBES,
@@ -189,6 +204,36 @@ def count_shared_passes(note: CountPath) -> Replace:
             original(passes, joined)
 
         return begin
+
+    return make
+
+
+def count_ways(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def reported(choice: WayChoice, found: Any) -> Any:
+            result = choice._spec.result
+            reads = {"a sort": result.sorting, "an aggregate": result.aggregate, "a count": result.count_only}
+            note(f"way of {next(filter(reads.get, reads), 'a page')}: {kind_of(choice._way)}")
+            if choice._rows_before:
+                note("way changed within a read")
+            return original(choice, found)
+
+        return reported
+
+    return make
+
+
+def count_covered_reads(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        async def refined(planned: Any, viewed: Any) -> Any:
+            spec = await original(planned, viewed)
+            if planned.test.filter and not planned.test.is_covered and not spec.test.filter:
+                note("count proved by entries")
+            if spec.result.aggregate and spec.result.aggregate.measured:
+                note("extremes sought in an index")
+            return spec
+
+        return refined
 
     return make
 

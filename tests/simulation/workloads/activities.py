@@ -80,6 +80,7 @@ from .plain_workload import PlainClient, RetryingClient
 from .purge_workload import Purger
 from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
+from .shortcut_workload import RIVAL_DEFINITIONS, RivalAdministrator, ShortcutClient
 from .squad_workload import Clubs, Coach, Secretary
 from .swarm import Draw, Shrunk, constants
 from .transaction_scenario import run_restores, wait_until_none_left
@@ -546,8 +547,11 @@ class Documents(Activity):
         self._ledger = ledger
         self.administrator = IndexAdministrator("admin0", simulator, ledger, draw)
         self._writers = [DocumentClient(f"writer{number}", simulator, ledger, draw) for number in range(self.WRITERS)]
-        rivals = [IndexAdministrator("admin1", simulator, ledger, draw)] if draw.has("plain_indexes") else []
-        self.clients = cluster.adopt(*self._writers, self.administrator, *rivals)
+        others = [IndexAdministrator("admin1", simulator, ledger, draw)] if draw.has("plain_indexes") else []
+        if draw.has("shortcuts"):
+            others += [RivalAdministrator("admin2", simulator, ledger, draw)]
+            others += [ShortcutClient("searcher", simulator, ledger, draw)]
+        self.clients = cluster.adopt(*self._writers, self.administrator, *others)
         cluster.backup_checks.append(self._check_backup)
         self._checked: dict[tuple[str, int], int] = {}
         """The applied index at the last check, by machine and group."""
@@ -556,8 +560,11 @@ class Documents(Activity):
         self._checking = asyncio.ensure_future(self._keep_checking_replicas())
         for name, definition in IDLE_DEFINITIONS.items() if self._draw.has("many_indexes") else ():
             await self.administrator.create(name, definition)
+        for name, (definition, *_) in RIVAL_DEFINITIONS.items() if self._draw.has("shortcuts") else ():
+            await self.administrator.create(name, definition)
         if self._draw.has("unique_indexes"):
             await self.administrator.create("email", self.administrator.unique_definition("email"))
+        if self._draw.has("unique_indexes", "shortcuts"):
             await self.wait_for_builds()
         await self.administrator.fill()
 

@@ -14,6 +14,8 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import TypeAlias
 
+from support.shortcuts import eager_shortcuts, forced_ways
+
 from ringhold.api.errors import RingholdError
 from ringhold.node.state.storage.keyspace import Kind
 
@@ -36,6 +38,7 @@ WITH_MOVE_S = 7.0
 """The same phase if a node joins or leaves in it."""
 
 LOCK_CHECK_INTERVAL_S = 0.1
+SHORTCUT_CHANCE = 0.7
 
 READ_IN_BACKGROUND = (
     "transactions",
@@ -186,6 +189,10 @@ def _run_activities(draw: Draw, script: MixedScript, stops_at_violation: bool, f
 
     with ExitStack() as stack:
         stack.enter_context(draw.shrinking())
+        if draw.has("forced_ways"):
+            stack.enter_context(forced_ways(random.Random(f"ways {draw.seed}"), SHORTCUT_CHANCE))
+        elif draw.has("shortcuts"):
+            stack.enter_context(eager_shortcuts())
         if draw.has("late_steps"):
             stack.enter_context(late_steps.delaying())
         stack.enter_context(ledgers.following(draw))  # after the delays, so that a late step counts as under way

@@ -107,6 +107,8 @@ FEATURES: Mapping[str, Feature] = {
     "history_settings": Feature(0.3, excludes=("applications",)),  # these check their losses against one size
     "unique_builds": Feature(0.5, excludes=("documents", "foreign_restores")),  # these expect no further index
     "purges": Feature(0.2, excludes=("previous_level", "applications")),
+    "shortcuts": Feature(0.8, needs=("documents",)),
+    "forced_ways": Feature(0.6, needs=("documents",)),
 }
 """Each row must follow the features that it needs or excludes.
 
@@ -122,6 +124,9 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 * `rebuilds`: rebuild indexes with the same or a different definition, and cancel some rebuilds.
 * `deletes_by_query`, `aggregates`: delete or aggregate matches, pausing between pages. Each match must count once.
 * `criteria`: count documents while they move within an index, merge partial results, and delete by query.
+* `shortcuts`: read, sort, count, aggregate, delete and patch by filters that several indexes serve, while these change.
+  Leaders compare their ways even for a few records.
+* `forced_ways`: a leader takes a random one of its ways in place of the cheapest, and changes it within a page.
 * `quotas`: exhaust and raise a quota, and count usage.
 * `restores`: restore a backup while others write, and save and remove the restore position that the status must show.
 

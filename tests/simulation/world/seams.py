@@ -63,6 +63,7 @@ from ringhold.node.requests.query.execution.scatter_gather import PageQuestion
 from ringhold.node.requests.query.leader import local_query
 from ringhold.node.requests.query.leader.local_query import LocalQueries
 from ringhold.node.requests.query.leader.passes import Passes
+from ringhold.node.requests.query.leader.way_choice import WayChoice
 from ringhold.node.requests.router import ordered_commands
 from ringhold.node.requests.router.leader_cache import LeaderCache
 from ringhold.node.requests.router.retries import Attempts, RetryPolicy
@@ -212,6 +213,7 @@ LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
+LOCAL_QUERY_REFINED = used_by(local_query, local_query.refined)
 OBSERVERS_CONFIRM = method(Observers.confirm)
 OBSERVERS_OBSERVE = method(Observers.observe)
 OBSERVERS_PREPARED_KEYS = method(Observers._prepared_keys)
@@ -356,6 +358,7 @@ TURNS_PROGRESS = method(WatcherTurns.progress)
 VALIDATION_CONFIRM = method(Validation.confirm)
 VERIFICATION_LOSS_AGAINST = used_by(verification, verification._find_missing_batches)
 WATCH_STREAM_UNREAD_BYTES_MAX = constant(watch_stream, "UNREAD_BYTES_MAX")
+WAY_CHOICE_REPORTED = method(WayChoice.reported)
 WRITE_LOOP_ANSWER_READS = method(WriteLoop._answer_reads)
 WRITE_LOOP_APPLY_BACKLOG = method(WriteLoop._apply_backlog)
 WRITE_LOOP_CARRY_OUT = method(WriteLoop.carry_out)
