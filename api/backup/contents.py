@@ -83,6 +83,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     """The highest log time of any partition, or 0 if unknown."""
     delay_ms: Amount = 0
     """How long the request for the snapshot took, and so how much later than the snapshot `created_ms` may be."""
+    downtime_ms: Amount = 0
+    """The part of the log time that a sole node has added for its stops. A wrong clock can have made it up."""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

@@ -237,6 +237,7 @@ def begin_backup(
             parent = None
         parent_id = None if parent is None else parent.manifest.id
         tag = min(each.tag for each in begun.partitions)  # the same in all partitions, and empty if any leader has none
+        latest = max(begun.partitions, key=lambda each: each.log_time_ms)
         manifest = BackupManifest(
             backup_id,
             parent_id,
@@ -249,7 +250,8 @@ def begin_backup(
             after=point_before(destination, last_point, tag),
             key_id=destination.key_id,
             unready=tuple(at for at, each in enumerate(begun.definitions) if each.is_unready),
-            log_time_ms=max(each.log_time_ms for each in begun.partitions),
+            log_time_ms=latest.log_time_ms,
+            downtime_ms=latest.downtime_ms,
             delay_ms=max(0, begun_ms - asked_ms),
         )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)

@@ -347,10 +347,10 @@ def remove_backups(destination: BackupDestination, backups: Iterable[ListedBacku
 
 
 def proven_ms(earlier: BackupManifest, later: BackupManifest) -> int:
-    """The log time between two backups. It is 0 for different clusters, whose log times can't be compared."""
+    """The running time between two backups. It is 0 for different clusters, whose log times can't be compared."""
     if not earlier.log_time_ms or not is_of_same_cluster(earlier, later):
         return 0
-    return max(0, later.log_time_ms - earlier.log_time_ms)
+    return max(0, later.log_time_ms - earlier.log_time_ms - (later.downtime_ms - earlier.downtime_ms))
 
 
 def believed_ms(earlier: BackupManifest, later: BackupManifest) -> int:

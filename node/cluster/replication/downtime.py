@@ -1,7 +1,8 @@
 """Advances the log time of a sole node by the time for which it was stopped, so that TTLs follow real time.
 
 Only a node without seeds and without peers does so, which includes that of a local directory. In a cluster, one wrong
-wall clock would expire the records of all replicas.
+wall clock would expire the records of all replicas. Nobody could watch or back up meanwhile, so the next entry names
+the downtime, and what is kept for those readers is kept that much longer.
 
 The node stores the wall time together with a clock reading of each group. Both clocks then run at the same rate, so
 the row stays valid however the node ends. The stored time never goes back: while the system clock is behind it, a
@@ -9,6 +10,8 @@ second row has the difference, the lag. See docs/internals/consensus.md#log-time
 """
 
 from collections.abc import Callable, Mapping
+
+from ringhold.ring.feature_levels import DOWNTIME_LEVEL
 
 from ...base.runtime.clock import Clock
 from ...state.raft.clock_readings import LOG_TIME_MS_MAX, ClockReading, decode_readings, encode_readings
@@ -53,7 +56,7 @@ class Downtime:
         """The counted wall time minus the log time, by group and term."""
         self._stored_lag_ms = 0
 
-    def resume(self, read: Callable[[bytes], bytes | None], report: Callable[[Damaged], None]) -> None:
+    def resume(self, read: Callable[[bytes], bytes | None], report: Callable[[Damaged], None], level: int) -> None:
         """Add the downtime to the log clocks. Call it before the elections, so that records expire before any read."""
         if (stored := read(WALL_CLOCK_KEY)) is None:
             return
@@ -81,7 +84,10 @@ class Downtime:
             # The reading covers all entries of its term. A run that has stored no row, such as one with peers,
             # has left a later term, and its TTLs would expire early.
             replica = self._replicas[group]
+            stopped_ms = replica.log_time_ms(now)
             replica.adopt_clock_reading((group, replica.log.last_index, term, log_time_ms + elapsed_ms))
+            if level >= DOWNTIME_LEVEL:
+                replica.downtime_ms = replica.log_time_ms(now) - stopped_ms
 
     def record(self) -> None:
         """Stores the rows unless they are still accurate. Call it before the first write of a client."""

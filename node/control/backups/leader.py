@@ -246,10 +246,15 @@ class BackupLeader:
     def _kept_snapshot(self, group: int, snapshot_id: bytes) -> PartitionAtInstant:
         machine = self._replica_set.state_machines.get(group)
         kept = machine.consistent_snapshots.find(snapshot_id) if isinstance(machine, RecordStateMachine) else None
-        if kept is None:
+        if machine is None or kept is None:
             raise RequestLost("a partition does not keep the backup snapshot")
         return PartitionAtInstant(
-            marker=kept.marker, revision=kept.revision, log_time_ms=kept.log_time_ms, keys=kept.keys, bytes=kept.bytes
+            marker=kept.marker,
+            revision=kept.revision,
+            log_time_ms=kept.log_time_ms,
+            downtime_ms=machine.state.downtime_ms,
+            keys=kept.keys,
+            bytes=kept.bytes,
         )
 
 

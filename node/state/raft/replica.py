@@ -147,6 +147,9 @@ class LeaderState(Generic[Pending]):
 class Replica(Generic[Pending]):
     """One replica of one group. `now` is always the time of one clock that continues during a suspend (P7)."""
 
+    downtime_ms = 0
+    """What a sole node has added to the log time for its stop. The first entry of its next term says so."""
+
     def __init__(
         self,
         *,
@@ -739,7 +742,8 @@ class Replica(Generic[Pending]):
         state = self.leader_state = LeaderState(first_index, now, (first_index, now))
         self._track_members(state, now)
         # Entries of earlier terms are committed only together with one of this term (section 3.6.2).
-        self._append_new(LogEntry(), now)
+        self._append_new(LogEntry(downtime_ms=self.downtime_ms), now)
+        self.downtime_ms = 0
         self._replicate(state, now)
 
     def _forget_leader(self, now: float) -> None:

@@ -224,9 +224,22 @@ class RecordStateMachine:
         if state.HasField("unfinished"):  # this entry has paused before
             self._progress.resume(state, entry)
         else:
+            if entry.downtime_ms:
+                self._note_downtime(entry.downtime_ms)
             self.dedupe.evict(len(commands), staged)
             self._progress = EntryProgress(state.history_changes, [])
         return before
+
+    def _note_downtime(self, downtime_ms: int) -> None:
+        """Extend the leases of watchers and backups, which could not renew them while the node was stopped."""
+        state = self.state
+        state.downtime_ms += downtime_ms
+        if state.history_until_ms:
+            state.history_until_ms += downtime_ms
+        for journal in state.journals:
+            journal.until_ms += downtime_ms
+        for snapshot in state.instants:
+            snapshot.until_ms += downtime_ms
 
     def _apply_commands(self, commands: Sequence[ParsedCommand], staged: StagedBatch) -> bool:
         """Apply the commands that have no outcome yet. False after a pause."""

@@ -15,6 +15,7 @@ from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from math import inf
 from pathlib import Path
+from threading import Event
 from types import SimpleNamespace
 
 import grpc
@@ -27,6 +28,9 @@ from support.ports import free_ports
 from support.transcripts import check_commands
 
 from ringhold import AccessDenied, AsyncClient, Client, InvalidRequest, Unavailable
+from ringhold.api import backup
+from ringhold.api.backup.continuous.following import Archiver
+from ringhold.api.backup.retention import proven_ms
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetRequest
 from ringhold.core.host.installation import PACKAGE
@@ -317,6 +321,32 @@ def test_ttls_run_on_while_a_sole_server_is_stopped(tmp_path: Path) -> None:
     with serving(tmp_path) as client:
         assert not client.exists("short")
         assert 3_400 < client.get("long").ttl_s < 3_600
+
+
+@pytest.mark.long
+def test_a_stop_of_a_sole_server_ages_neither_watch_tokens_nor_backups(tmp_path: Path) -> None:
+    """The archiver continues its journal too. A clock that is a month ahead at the start looks like such a stop."""
+    path, destination = tmp_path / "node", backup.BackupDestination(tmp_path / "backups")
+    events = backup.BackupEvents()
+
+    def store_point(client):
+        options = backup.FollowOptions()
+        return Archiver(client=client, destination=destination, options=options, events=events).store_point(Event())
+
+    with serving(path, "--engine", "sqlite", "--partitions", "2") as client:
+        with client.watch(prefix="") as watch:
+            token = watch.token
+        client.set("k", "v", ttl=600)
+        before = store_point(client)
+    shift_stored_wall_time(path, -30 * 86_400)
+    with serving(path) as client:
+        with client.watch(prefix="", token=token) as watch:
+            assert [next(watch).kind.name for _ in range(2)] == ["SET", "EXPIRE"]
+        assert store_point(client).journal == before.journal
+        backup.create_backup(client, destination)
+    earlier, later = (each.manifest for each in backup.list_backups(destination))
+    assert later.log_time_ms - earlier.log_time_ms > 30 * 86_400_000
+    assert proven_ms(earlier, later) < 600_000
 
 
 @pytest.mark.exhaustive

@@ -31,7 +31,7 @@ class BackupRecord(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[BackupRecord.Entry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class PartitionAtInstant(_message.Message):
-    __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes", "interval", "lasting_keys", "frozen_step", "is_standby", "witnessed", "tag")
+    __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes", "interval", "lasting_keys", "frozen_step", "is_standby", "witnessed", "tag", "downtime_ms")
     class Witnessed(_message.Message):
         __slots__ = ("marker", "tag")
         MARKER_FIELD_NUMBER: _ClassVar[int]
@@ -50,6 +50,7 @@ class PartitionAtInstant(_message.Message):
     IS_STANDBY_FIELD_NUMBER: _ClassVar[int]
     WITNESSED_FIELD_NUMBER: _ClassVar[int]
     TAG_FIELD_NUMBER: _ClassVar[int]
+    DOWNTIME_MS_FIELD_NUMBER: _ClassVar[int]
     marker: int
     revision: int
     log_time_ms: int
@@ -61,7 +62,8 @@ class PartitionAtInstant(_message.Message):
     is_standby: bool
     witnessed: _containers.RepeatedCompositeFieldContainer[PartitionAtInstant.Witnessed]
     tag: bytes
-    def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., interval: _Optional[int] = ..., lasting_keys: _Optional[int] = ..., frozen_step: _Optional[int] = ..., is_standby: bool = ..., witnessed: _Optional[_Iterable[_Union[PartitionAtInstant.Witnessed, _Mapping]]] = ..., tag: _Optional[bytes] = ...) -> None: ...
+    downtime_ms: int
+    def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., interval: _Optional[int] = ..., lasting_keys: _Optional[int] = ..., frozen_step: _Optional[int] = ..., is_standby: bool = ..., witnessed: _Optional[_Iterable[_Union[PartitionAtInstant.Witnessed, _Mapping]]] = ..., tag: _Optional[bytes] = ..., downtime_ms: _Optional[int] = ...) -> None: ...
 
 class BackupDefinition(_message.Message):
     __slots__ = ("name", "prefix", "fields", "unique", "rules", "filter", "partial_fields", "is_unready")

@@ -32,16 +32,18 @@ REPLICA_STATUS_INSTALLING: ReplicaStatus
 REPLICA_STATUS_GONE: ReplicaStatus
 
 class LogEntry(_message.Message):
-    __slots__ = ("term", "log_time_ms", "commands", "configuration")
+    __slots__ = ("term", "log_time_ms", "commands", "configuration", "downtime_ms")
     TERM_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     CONFIGURATION_FIELD_NUMBER: _ClassVar[int]
+    DOWNTIME_MS_FIELD_NUMBER: _ClassVar[int]
     term: int
     log_time_ms: int
     commands: _containers.RepeatedScalarFieldContainer[bytes]
     configuration: Configuration
-    def __init__(self, term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ...) -> None: ...
+    downtime_ms: int
+    def __init__(self, term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., downtime_ms: _Optional[int] = ...) -> None: ...
 
 class LogSummary(_message.Message):
     __slots__ = ("last_index", "last_header", "term_starts", "terms", "span_entries", "span_bytes")
@@ -80,7 +82,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "has_large_dedupe_table", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes", "scalar_fields", "history_epoch", "history_kept_ms", "history_bytes_max", "history_since_revision", "history_since_ms", "history_end", "history_dropped_changes", "history_dropped_bytes", "history_dropped_until")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "has_large_dedupe_table", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields", "nesting_survey", "nested_indexes", "gapless_indexes", "scalar_fields", "history_epoch", "history_kept_ms", "history_bytes_max", "history_since_revision", "history_since_ms", "history_end", "history_dropped_changes", "history_dropped_bytes", "history_dropped_until", "downtime_ms")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -154,6 +156,7 @@ class GroupState(_message.Message):
     HISTORY_DROPPED_CHANGES_FIELD_NUMBER: _ClassVar[int]
     HISTORY_DROPPED_BYTES_FIELD_NUMBER: _ClassVar[int]
     HISTORY_DROPPED_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    DOWNTIME_MS_FIELD_NUMBER: _ClassVar[int]
     applied_index: int
     applied_term: int
     revision: int
@@ -207,7 +210,8 @@ class GroupState(_message.Message):
     history_dropped_changes: int
     history_dropped_bytes: int
     history_dropped_until: int
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., has_large_dedupe_table: bool = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ..., scalar_fields: _Optional[_Iterable[int]] = ..., history_epoch: _Optional[int] = ..., history_kept_ms: _Optional[int] = ..., history_bytes_max: _Optional[int] = ..., history_since_revision: _Optional[int] = ..., history_since_ms: _Optional[int] = ..., history_end: _Optional[_Union[GroupState.HistoryEnd, str]] = ..., history_dropped_changes: _Optional[int] = ..., history_dropped_bytes: _Optional[int] = ..., history_dropped_until: _Optional[int] = ...) -> None: ...
+    downtime_ms: int
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., has_large_dedupe_table: bool = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ..., nesting_survey: _Optional[_Union[GroupState.Survey, str]] = ..., nested_indexes: _Optional[_Iterable[int]] = ..., gapless_indexes: _Optional[_Iterable[int]] = ..., scalar_fields: _Optional[_Iterable[int]] = ..., history_epoch: _Optional[int] = ..., history_kept_ms: _Optional[int] = ..., history_bytes_max: _Optional[int] = ..., history_since_revision: _Optional[int] = ..., history_since_ms: _Optional[int] = ..., history_end: _Optional[_Union[GroupState.HistoryEnd, str]] = ..., history_dropped_changes: _Optional[int] = ..., history_dropped_bytes: _Optional[int] = ..., history_dropped_until: _Optional[int] = ..., downtime_ms: _Optional[int] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")

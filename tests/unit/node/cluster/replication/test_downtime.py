@@ -7,6 +7,7 @@ from support.raft_group import RaftGroup
 from ringhold.node.cluster.replication.downtime import LAG_KEY, WALL_CLOCK_KEY, Downtime
 from ringhold.node.state.raft.clock_readings import LOG_TIME_MS_MAX, encode_readings
 from ringhold.node.state.storage.checksums import Damaged, add_checksum
+from ringhold.ring.topology import FEATURE_LEVEL
 
 NOW_MS = 1_800_000_000_000
 HOUR_MS = 3_600_000
@@ -26,7 +27,7 @@ class StartedNode:
         self.downtime = Downtime(
             replicas={GROUP: self.replica}, store=self.rows.__setitem__, clock=self, wall_clock_ms=lambda: self.wall_ms
         )
-        self.downtime.resume(self.rows.get, self.damage.append)
+        self.downtime.resume(self.rows.get, self.damage.append, FEATURE_LEVEL)
         self.downtime.record()
 
     def now(self) -> float:
