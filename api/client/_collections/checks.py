@@ -16,7 +16,7 @@ from ringhold.core.language.indexes.index_derivation import NotIndexable, derive
 from ringhold.core.language.indexes.index_values import encode_index_value, large_floats, printed
 
 from ...errors import Conflict, InvalidRequest, Reason, format_key
-from .._core.declared_indexes import DeclaredIndex, definition_of
+from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 from .._core.model_mismatch import ModelMismatch
 from ..results import Record
 from .indexes.definitions import REBUILD, ModelIndex, ModelIndexField
@@ -291,6 +291,8 @@ def check_before_write(model: type, index: ModelIndex, found: DeclaredIndex | No
         problem = "is still being built: call ensure_indexes(), which waits for it"
     elif found.state == "FAILED":
         problem = "has failed: delete or migrate() the records that ensure_indexes() names, and call it again"
+    elif found.state is DeclaredIndexState.UNKNOWN:
+        problem = "may be incomplete in partitions that do not answer: try again when they do"
     else:
         return
     name = index.definition.name

@@ -4,8 +4,9 @@ from dataclasses import dataclass
 
 import pytest
 from model.cluster import client_of
+from model.remote_cluster import remote_cluster
 from pydantic import BaseModel, field_validator
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import ChangeRefused, Conflict, DuplicateValue, Index, ModelMismatch, Set
 from ringhold.api.client._async.sender import sender_of
@@ -77,6 +78,28 @@ async def test_duplicates_from_before_the_index_can_be_repaired():
         await users.delete("2")
         await users.ensure_indexes()
         await users.set("3", User("bob"))
+
+
+@virtual_time
+async def test_a_first_write_waits_for_partitions_in_which_the_unique_index_may_be_incomplete():
+    """Their records may have no claims yet, so another partition would accept a duplicate."""
+    async with remote_cluster() as cluster, cluster.new_client([cluster.machines[0].grpc_address]) as client:
+        await client.admin.set_replication_factor(1)
+        await client.create_index("by_mail", prefix="user/", fields=["mail"], unique=True)
+        await pass_time(30)
+        silent = cluster.machines[2]
+        cluster.cut_off(silent)
+        users = client.collection(User, prefix="user/")
+        with pytest.raises(Conflict, match="may be incomplete in partitions that do not answer"):
+            await users.set("1", User("ann"))
+
+
+@virtual_time
+async def test_a_first_write_outlasts_the_death_of_a_leader():
+    async with remote_cluster() as cluster, cluster.new_client([cluster.machines[0].grpc_address]) as client:
+        await client.create_index("by_mail", prefix="user/", fields=["mail"], unique=True)
+        cluster.freeze(cluster.machines[1])
+        assert await client.collection(User, prefix="user/").set("1", User("ann"))
 
 
 @pytest.mark.parametrize("model", [User, Invoice, Note])

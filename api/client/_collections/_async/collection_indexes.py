@@ -17,11 +17,19 @@ from ringhold.api.errors import (
 from ringhold.core.language.arguments import Duration, check_bool, check_str
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
-from ..._async.paging import index_listing
+from ..._async import timers
+from ..._async.paging import PAUSE_S_MAX, PAUSES_S, index_listing
 from ..._async.sampler import AsyncSampler
 from ..._async.sender import AsyncSender, sender_of
 from ..._core.application_warnings import warn_application
-from ..._core.declared_indexes import MAY_BE_READY, DeclaredIndex, IndexListing, definition_of, is_understood
+from ..._core.declared_indexes import (
+    MAY_BE_READY,
+    DeclaredIndex,
+    DeclaredIndexState,
+    IndexListing,
+    definition_of,
+    is_understood,
+)
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedFilter, CheckedTuple
 from ..._core.zone_advice import with_model_remedy
@@ -328,12 +336,23 @@ class AsyncCollectionIndexes:
         if not self._indexes or (subject := self._subject_of_writes()) in history.passed:
             return
         if any(each.definition.unique for each in self._indexes.values()):
-            existing = await index_listing(self._sender, None)
+            existing = await self._listing_for_unique()
         else:  # a silent partition must not fail a write that needs no index
             existing = await self._sampler(None).indexes() or {}
         for index in self._indexes.values():
             check_before_write(self._keys.model, index, existing.get(index.definition.name))
         history.note_passed(subject)
+
+    async def _listing_for_unique(self) -> IndexListing:
+        """Waits up to the timeout for silent partitions, in which a unique index may still be incomplete."""
+        names = [each.definition.name for each in self._indexes.values() if each.definition.unique]
+        deadline, pauses = now_s() + self._sender.core.call_timeout_s(None), iter(PAUSES_S)
+        while True:
+            listing = await index_listing(self._sender, None)
+            states = [listing[name].state for name in names if name in listing]
+            if DeclaredIndexState.UNKNOWN not in states or now_s() >= deadline:
+                return listing
+            await timers.sleep(next(pauses, PAUSE_S_MAX))
 
     async def _check_is_unsharded(self) -> None:
         """Refuses a key without a tag if the records are in shards. A model's indexes have already shown that."""

@@ -1,6 +1,7 @@
 # Written by `make client` from _async/collection_indexes.py: change that module instead.
 """The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
 
+import time
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
@@ -18,11 +19,18 @@ from ringhold.api.errors import (
 from ringhold.core.language.arguments import Duration, check_bool, check_str
 from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
 
-from ..._blocking.paging import index_listing
+from ..._blocking.paging import PAUSE_S_MAX, PAUSES_S, index_listing
 from ..._blocking.sampler import Sampler
 from ..._blocking.sender import Sender, sender_of
 from ..._core.application_warnings import warn_application
-from ..._core.declared_indexes import MAY_BE_READY, DeclaredIndex, IndexListing, definition_of, is_understood
+from ..._core.declared_indexes import (
+    MAY_BE_READY,
+    DeclaredIndex,
+    DeclaredIndexState,
+    IndexListing,
+    definition_of,
+    is_understood,
+)
 from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedFilter, CheckedTuple
 from ..._core.zone_advice import with_model_remedy
@@ -329,12 +337,23 @@ class CollectionIndexes:
         if not self._indexes or (subject := self._subject_of_writes()) in history.passed:
             return
         if any(each.definition.unique for each in self._indexes.values()):
-            existing = index_listing(self._sender, None)
+            existing = self._listing_for_unique()
         else:  # a silent partition must not fail a write that needs no index
             existing = self._sampler(None).indexes() or {}
         for index in self._indexes.values():
             check_before_write(self._keys.model, index, existing.get(index.definition.name))
         history.note_passed(subject)
+
+    def _listing_for_unique(self) -> IndexListing:
+        """Waits up to the timeout for silent partitions, in which a unique index may still be incomplete."""
+        names = [each.definition.name for each in self._indexes.values() if each.definition.unique]
+        deadline, pauses = now_s() + self._sender.core.call_timeout_s(None), iter(PAUSES_S)
+        while True:
+            listing = index_listing(self._sender, None)
+            states = [listing[name].state for name in names if name in listing]
+            if DeclaredIndexState.UNKNOWN not in states or now_s() >= deadline:
+                return listing
+            time.sleep(next(pauses, PAUSE_S_MAX))
 
     def _check_is_unsharded(self) -> None:
         """Refuses a key without a tag if the records are in shards. A model's indexes have already shown that."""
