@@ -9,7 +9,7 @@ from ...views.errors import UsageError
 from ...views.output import OutputFormat, number_view
 from ...views.records import guarded_view, query_explanation_view, scan_view
 from ..declarations import Commands, argument, option
-from ..options import ClientOptions
+from ..options import ClientOptions, without_wildcard
 from ..parsers import CsvCommand
 from .queries import Limit, PageToken, Paging, note_pages, show_results
 from .records import PANEL, KeyPrefix, Stale, consistency_of, is_deletion_confirmed
@@ -115,6 +115,7 @@ def query_records(
     if deleting.delete and (count or explain or stale or any(each is not None for each in shown)):
         raise UsageError("--delete goes only with --prefix, --hash-tag, --allow-scan, --dry-run and --yes")
     deleting.check(wanted)
+    without_wildcard(keys.prefix if deleting.delete else None)
     check_bom(bom, options.output)
     if options.output is OutputFormat.CSV and (count or explain or deleting.delete):
         raise UsageError("-o csv shows records, so it can't be combined with --count, --explain or --delete")

@@ -5,11 +5,12 @@ The object iterates and checks arguments. Its *source* (query_sources.py) sends 
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, Unpack, cast
+from typing import TYPE_CHECKING, Any, Self, Unpack, cast
 
 from ringhold.core.language.arguments import Duration, check_bool
 
 from ...errors import InvalidRequest, Reason
+from .._core.call_rules import check_no_wildcard
 from .._core.outside_calls import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
@@ -29,6 +30,12 @@ class AsyncQuery(AsyncResults[Item]):
         self._source = source
         self._convert = source.convert
         self._diagnostics = source.diagnostics
+        self._given_prefix: object = b""
+
+    def _asked_with(self, prefix: object) -> Self:
+        """Notes the prefix as the application has written it, because only a str can be a mistaken pattern."""
+        self._given_prefix = prefix
+        return self
 
     async def first(self) -> Item | None:
         """Fetches and returns only the first result, or None. It respects the order, limit, offset and page token."""
@@ -54,6 +61,7 @@ class AsyncQuery(AsyncResults[Item]):
         The query needs a filter, and must have no order, limit, offset or page token. The call is not atomic.
         """
         self._check_has_filter("delete")
+        check_no_wildcard(self._given_prefix)
         self._refuse("delete() removes all matches", self._paging_arguments())
         with self._acting_on_matches(writes=True):
             deleted = await self._source.delete()

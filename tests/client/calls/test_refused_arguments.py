@@ -62,6 +62,11 @@ async def test_a_prefix_from_data_is_literal_and_only_an_index_or_a_deletion_nee
                 await records.create_index("new", fields=["n"], prefix=prefix)
             assert [bool(await records.delete(f"{prefix}1")), await records.delete(prefix)] == [True, 0]
         await view.create_index("new", fields=["n"], prefix=b"v/")
+        for records in client, view:
+            await records.set("a/*1", "{}")
+            with pytest.raises(InvalidRequest, match="pass it as bytes"):
+                await records.query({}, prefix="a/*", allow_scan=True).delete()
+            assert await records.query({}, prefix=b"a/*", allow_scan=True).delete() == 1
 
 
 @virtual_time

@@ -82,8 +82,9 @@ def test_a_repetition_is_found_in_every_position(ringhold: RunCommand, words: li
 
 def test_a_deletion_takes_no_wildcard_for_a_prefix(ringhold: RunCommand) -> None:
     """It would succeed, and leave the records."""
-    ended = ringhold("delete", "--prefix", "doc/*", "--yes")
-    assert (ended.code, "not a pattern" in ended.err) == (2, True)
+    for command in ("delete",), ("query", '{"a": 1}', "--delete"):
+        ended = ringhold(*command, "--prefix", "doc/*", "--yes")
+        assert (ended.code, "not a pattern" in ended.err) == (2, True)
 
 
 def test_a_repetition_that_drops_nothing_is_accepted(ringhold: RunCommand) -> None:
