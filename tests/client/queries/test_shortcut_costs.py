@@ -81,6 +81,10 @@ async def test_a_good_plan_stays_and_a_rival_too_large_to_list_is_followed():
         assert (numbers, index) == (list(range(1, 300, 5)), "fifth")
         assert examined <= 70
 
+        await view.create_index("active_tags", fields=["active", "tags"])
+        with replaced("LISTED_MAX", 10):
+            assert (await read(view, {"active": True, "tags": "web", "fifth": 1}, limit=60))[:2] == (numbers, "fifth")
+
 
 @pytest.mark.long
 @pytest.mark.parametrize("tag", "abc")

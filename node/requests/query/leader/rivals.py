@@ -113,7 +113,8 @@ class RivalSearch:
             return []
         if len(access.selected) - 1 in index.single_places:
             access = (yield from narrowed_access(access, scope)) or access
-        return [Ranges(index.definition.stored_name, tuple((yield from access.ranges_in_slices())))]
+        ranges = [pairs] if (pairs := access.pairs_of_value) else (yield from access.ranges_in_slices())
+        return [Ranges(index.definition.stored_name, tuple(ranges))]
 
 
 def selecting_part(definition: IndexDefinition, names: set[str]) -> tuple[bytes, object, list[IndexField]]:

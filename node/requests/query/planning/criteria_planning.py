@@ -19,7 +19,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.filters.conditions import And, ElementMatch, Or, paths_of
 from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
-from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
+from ringhold.core.language.indexes.index_values import encode_index_value
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire import positions
 from ringhold.core.wire.hash_tags import tag_of, tagged_key
@@ -436,12 +436,12 @@ def _with_rivals(planned: QueryPlan, wanted: Wanted, catalog: KnownCatalog) -> Q
     if not named:
         return planned
     spec = planned.plan.spec
-    has_one_value = planned.access is not None and planned.access.whole_value is not None
+    pairs = planned.access and planned.access.pairs_of_value
     rivals = Rivals(
         indexes=list(dict.fromkeys([each.id for each in named[:RIVALS_MAX]])),
         key_prefix=prefix,
         groups=len(planned.plan.groups),
-        planned_value=(has_one_value and spec.source.before_keys) or b"",
+        planned_value=pairs.start if pairs else b"",
         sort_index=sort_index,
     )
     return planned._replace(plan=planned.plan._replace(spec=spec.with_test(rivals=rivals)), rivals=named)
@@ -609,10 +609,9 @@ def selected_part(spec: QuerySpec, access: Access, prefix: bytes, ranges: Sequen
     _check_size(ranges)
     if prefix != definition.prefix:
         spec = spec.with_test(key_prefixes=(prefix,))
-    if (fields := access.whole_value) is not None:
+    if (pairs := access.pairs_of_value) is not None:
         if spec.test.key_prefixes and not definition.unique:  # the entries of one value are in the order of their keys
-            value = join_fields(fields) if len(fields) > 1 else fields[0] or b""
-            return spec.with_source(bounds=bounds_of_keys(equals_bounds(value), [prefix]))
+            return spec.with_source(bounds=bounds_of_keys(pairs, [prefix]))
         return spec.with_source(bounds=ranges[0])
     spec = spec.with_source(bounds=Bounds(ranges[0].start, ranges[-1].end), ranges=ranges if len(ranges) > 1 else ())
     spec = spec.with_test(where=[selected_entries(spec)], once=True, once_last=spec.source.descending)

@@ -14,6 +14,7 @@ from ringhold.core.language.filters.conditions import Compare, ElementMatch, Not
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ringhold.core.language.indexes.index_fields import IndexField
+from ringhold.core.language.indexes.index_values import join_fields
 from ringhold.core.language.indexes.time_zones import are_alike
 from ringhold.core.language.slicing import Sliced, per_slice
 from ringhold.core.language.values.comparisons import Operand, Operator
@@ -149,6 +150,13 @@ class Access(NamedTuple):
                 return None
             whole.append(None if values.has_null else values.spans[0][0])
         return whole
+
+    @property
+    def pairs_of_value(self) -> Bounds | None:
+        """The pairs of the `whole_value`, which are in the order of their keys."""
+        if (fields := self.whole_value) is None:
+            return None
+        return keyspace.equals_bounds(join_fields(fields) if len(fields) > 1 else fields[0] or b"")
 
     @property
     def merged_fields(self) -> int:
