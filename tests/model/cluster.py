@@ -10,7 +10,7 @@ import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any, cast
 from unittest.mock import patch
 
@@ -46,13 +46,22 @@ CLIENT_DELAY_S = (0.0001, 0.001)
 
 @contextmanager
 def replaced(name: str, value: Any, package: str = "ringhold.") -> Iterator[None]:
-    """Replace a global in all modules that define or import it."""
-    modules = [module for path, module in sys.modules.items() if path.startswith(package) and name in vars(module)]
-    assert modules, f"the product has no {name}"
-    with ExitStack() as stack:
-        for module in modules:
-            stack.enter_context(patch.object(module, name, value))
+    """Replace a global in all modules that define or import it, also in those that are first imported meanwhile."""
+
+    def owners() -> set[ModuleType]:
+        return {each for path, each in list(sys.modules.items()) if path.startswith(package) and name in vars(each)}
+
+    originals = {module: vars(module)[name] for module in owners()}
+    assert originals, f"the product has no {name}"
+    original = originals[min(originals, key=lambda module: module.__name__)]
+    for module in originals:
+        setattr(module, name, value)
+    try:
         yield
+    finally:
+        copies = {module: original for module in owners() if vars(module)[name] is value}
+        for module, earlier in (copies | originals).items():
+            setattr(module, name, earlier)
 
 
 class ModelCluster:
