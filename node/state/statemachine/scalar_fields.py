@@ -26,7 +26,7 @@ _OF_NUMBER_FIELD = (
     re.compile(rb'nan *+"' + _NAME),
     re.compile(rb'00u\\(?<=[246]00u\\)[^"\0]*+(?:"' + _NAME + rb")?"),  # the escape of a letter of NaN, or of a space
 )
-_UNUSUAL_DEFAULT = re.compile(r"\[|\\|\b(?:NaN|nan)\b")
+_UNUSUAL_DEFAULT = re.compile(r"\[|\\|\b(?:NaN|nan)\b", re.ASCII)  # which other letters exist depends on the Python
 
 
 def field_number(index_id: int, place: int) -> int:
@@ -35,7 +35,11 @@ def field_number(index_id: int, place: int) -> int:
 
 
 def scalar_at_first(index_id: int, definition: IndexDefinition) -> list[int]:
-    """The numbers of the fields of an index that are scalar before it has any record."""
+    r"""The numbers of the fields of an index that are scalar before it has any record.
+
+    >>> scalar_at_first(1, IndexDefinition.parse("i", b"", ['a:default="banana"', 'b:default="nan\u00e9"']))
+    [4]
+    """
     return [
         field_number(index_id, place)
         for place, field in enumerate(definition.fields)
