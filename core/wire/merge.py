@@ -50,8 +50,8 @@ class NodeMatches(NamedTuple):
     """A bit for each field of a sort that none of its records has."""
     index_has_all_matches: bool = False
     """A sort by the index of an optional field did not have to scan for matches without an entry."""
-    next_in_time: bytes = b""
-    """Of the pairs after the matches of a sort, the first if its times were not sorted as text (text_times.py)."""
+    next_in_time: Sequence[bytes] = ()
+    """Of the pairs after the matches of a sort, those that may be first in time (text_times.py)."""
     shortcuts: Mapping[str, int] = MappingProxyType({})
     """The indexes that the leader has read instead of the planned ones: the number of ranges by stored name."""
     examined_besides: int = 0

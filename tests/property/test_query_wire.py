@@ -119,7 +119,7 @@ found = st.builds(
     numbers,
     numbers,
     flags,
-    blobs,
+    lists(blobs).map(tuple),
     st.dictionaries(names, numbers),
     numbers,
 )

@@ -7,7 +7,7 @@
 import json
 import re
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 from ringhold.api.errors import InvalidRequest, Reason
@@ -17,8 +17,8 @@ from .index_fields import IndexField
 from .index_values import INVERTED_BYTES
 
 _HINT = re.compile(rb"-[0-9]{2}[T ][0-9]{2}:")
-_TIME = re.compile(rb"(?<![ -~])([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]{5,18}+(Z|[-+][0-9:]{2,5}|))\x00")
-"""A whole field that is a time, and its offset. A zero byte ends the field."""
+_TIME = re.compile(rb"(?<![\x03-\xfc])([0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9:.]{5,18}+(Z|[-+][0-9:]{2,5}|))\x00")
+"""A whole field that is a time, and its offset. Only a tag or a separator precedes it, and a zero byte ends it."""
 _PARTS = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2})[T ]([0-9]{2}:[0-9]{2})(?::([0-9]{2})(?:\.([0-9]{1,9}))?)?"
     r"(Z|[-+][0-9]{2}(?::?[0-9]{2})?|)"
@@ -26,6 +26,9 @@ _PARTS = re.compile(
 _WITHOUT_DIGITS = bytes.maketrans(b"123456789", b"0" * 9)
 _DIRECTIONS = (None, b"\x00"), (INVERTED_BYTES, b"\xff")
 """A field that runs against the others is inverted. These undo that, and give a separator that becomes a zero byte."""
+
+OFFSET_MAX = timedelta(hours=14)
+"""A time without an offset is at most this far from the same time in UTC."""
 
 
 def may_have_time(text: bytes) -> bool:
@@ -62,12 +65,23 @@ def are_spelled_alike(fields: Sequence[bytes]) -> bool:
     return joined.translate(_WITHOUT_DIGITS) == first.translate(_WITHOUT_DIGITS) * len(fields)
 
 
-def first_in_time(positions: Sequence[bytes], *, descending: bool) -> bytes:
-    """The position that would come first if times were sorted as such. Empty if no position has a time."""
-    counts = [_count_spellings(positions, *each) for each in _DIRECTIONS]
-    if not any(counts):
-        return b""
-    return (max if descending else min)(positions, key=_with_times_respelled if max(counts) > 1 else bytes)
+def first_in_time(positions: Sequence[bytes], *, descending: bool) -> list[bytes]:
+    """Of the positions with a time, those that may come first in time: one with an offset, and one without."""
+    first = max if descending else min
+    spellings = max([_count_spellings(positions, *each) for each in _DIRECTIONS])
+    if not spellings:
+        return []
+    if spellings == 1 and _kinds_of_times(first(positions)):
+        return [first(positions)]
+    alike: dict[frozenset[bool], list[bytes]] = {}
+    for each in positions:
+        alike.setdefault(_kinds_of_times(each), []).append(each)
+    return [first(each, key=_with_times_respelled) for kinds, each in alike.items() if kinds]
+
+
+def _kinds_of_times(position: bytes) -> frozenset[bool]:
+    """For the times in a position, whether they have an offset."""
+    return frozenset([bool(zone) for table, _ in _DIRECTIONS for _, zone in _TIME.findall(position.translate(table))])
 
 
 def _count_spellings(positions: Sequence[bytes], table: bytes | None, separator: bytes) -> int:
@@ -95,7 +109,7 @@ def check_order_of_times(
 
 
 def _times_out_of_order(first: bytes, second: bytes) -> tuple[str, str] | None:
-    """The two times that decide between neighbors, if their strings have the opposite order. Any direction will do."""
+    """The two times that decide between neighbors, if their strings may have the opposite order, in any direction."""
     for found in _TIME.finditer(first):
         other = _TIME.match(second, found.start())
         if other is None or first[: found.start()] != second[: found.start()]:
@@ -103,9 +117,13 @@ def _times_out_of_order(first: bytes, second: bytes) -> tuple[str, str] | None:
         if found[1] != other[1]:
             lower, higher = sorted([found[1].decode(), other[1].decode()])
             try:
-                is_wrong = datetime.fromisoformat(lower) > datetime.fromisoformat(higher)
-            except ValueError, TypeError:  # one is no time, or only one has an offset
+                low, high = datetime.fromisoformat(lower), datetime.fromisoformat(higher)
+            except ValueError:  # one is no time
                 return None
+            if (low.tzinfo is None) == (high.tzinfo is None):
+                is_wrong = (low, respelled(lower)) > (high, respelled(higher))  # a datetime has no nanoseconds
+            else:
+                is_wrong = high.replace(tzinfo=high.tzinfo or UTC) - low.replace(tzinfo=low.tzinfo or UTC) < OFFSET_MAX
             return (found[1].decode(), other[1].decode()) if is_wrong else None
     return None
 
@@ -123,7 +141,7 @@ def _refuse_if_sorted_by(order_by: Sequence[str], times: tuple[str, str], value:
     left_out = [path for path in paths if is_projected and names_of(path)[0] not in document]
     if suspects := holding or left_out:
         message = (
-            f"the times in {' or '.join(map(repr, suspects))} are sorted as text, which puts {times[0]} and {times[1]} "
-            f"in the wrong order: sort by {suspects[-1]}:datetime, and add :zone=UTC if they have no offset"
+            f"the times in {' or '.join(map(repr, suspects))} are sorted as text, which can put {times[0]} and "
+            f"{times[1]} in the wrong order: sort by {suspects[-1]}:datetime, and add :zone=UTC if they have no offset"
         )
         raise InvalidRequest(Reason.QUERY_INVALID, message)

@@ -237,7 +237,7 @@ def decode_answer(sent: QueryReply) -> NodeAnswer | None:
         sent.sort_ties,
         sent.absent_sort_fields,
         sent.index_has_all_matches,
-        sent.next_in_time,
+        tuple(sent.next_in_time),
         dict(sent.shortcuts),
         sent.examined_besides,
     )

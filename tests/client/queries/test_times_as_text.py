@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone
 import pytest
 from client.queries.test_planned_queries import keys_of, store
 from model.cluster import client_of
+from support.shortcuts import forced_ways
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest
@@ -82,6 +83,46 @@ async def test_the_first_match_of_a_transaction_or_a_patch_is_checked_too():
         with pytest.raises(InvalidRequest, match="sort by at:datetime"):
             await records.query({}, order_by="-at", allow_scan=True).patch_first({"taken": True})
         assert (await records.query(order_by="-at:datetime").first()).key == b"late"
+
+
+@virtual_time
+async def test_the_way_of_a_leader_decides_no_refusal():
+    """In the order of the index, a leader does not get to the latest time."""
+    texts = [f"2026-03-01T20:{n:02}:00+09:00" for n in range(40)] + ["2026-03-01T15:00:00Z"]
+    async with client_of() as client:
+        for field in ("g", "at"):
+            await client.create_index(field, prefix="r/", fields=[field])
+        await store(client, {f"r/{n}": {"g": 1, "at": each} for n, each in enumerate(texts)})
+        for chance, way in ((0, "planned"), (1, "in order")):
+            with forced_ways(random.Random(1), chance) as answered:
+                assert await keys_of(client.query({"g": 1}, prefix="r/", order_by="-at", limit=1)) == [b"r/39"]
+            assert answered[way]
+
+
+@pytest.mark.parametrize(
+    ("texts", "is_refused"),
+    [
+        (["2026-03-01T10:00:00Z", "2026-03-01T11:00:00Z", "2026-03-01T23:59:00"], True),
+        (["2026-03-01T10:00:00Z", "2026-03-01T11:00:00Z", "2026-03-02T00:00:00"], False),
+        (["2026-03-01T10:00:00", "2026-03-01T11:00:00", "2026-03-01T12:00:00Z"], True),
+        (["2026-03-01T10:00:00.123456789Z", "2026-03-01T10:00:00.123456Z"], True),
+        (["2026-03-01T23:00:00-09:00", "2026-03-02", "2026-03-02T01:00:00Z"], True),
+        (["é2026-03-01T05:00:00Z", "é2026-03-01T10:00:00+09:00"], False),
+    ],
+)
+@virtual_time
+async def test_the_first_text_is_refused_unless_it_is_certain_to_be_first(texts, is_refused):
+    """A projection hides which field has the time, so nothing else may be taken for one, not even a key."""
+    async with client_of() as client:
+        await store(client, {f"2026-03-01T1{n}:00+0{3 * n}:00": {"g": 1, "at": it} for n, it in enumerate(texts)})
+        first = [b"2026-03-01T10:00+00:00"]
+        assert await keys_of(client.query(order_by="g", limit=1, fields=["at"])) == first
+        query = client.query(order_by="at", limit=1, fields=["g"])
+        if is_refused:
+            with pytest.raises(InvalidRequest, match="sort by at:datetime"):
+                await keys_of(query)
+        else:
+            assert await keys_of(query) == first
 
 
 @dataclass

@@ -275,9 +275,8 @@ class QueryService:
     ) -> None:
         """Refuse an order that can't be meant, and warn of a slow one."""
         request, context = call.request, call.context
-        if (
-            sort is None and not request.stored_format
-        ):  # the Python client also merges pages itself, so it checks them all
+        # The Python client also merges pages itself, so it checks them all.
+        if sort is None and not request.stored_format:
             check_times(request, found.page.matches)
         if sort is not None:
             response.warnings.extend(await with_pauses(warnings_of(sort, found.sorted_parts)))
@@ -298,7 +297,7 @@ class QueryService:
     async def _read(self, call: QueryCall, selection: QuerySelection, spec: QuerySpec) -> QueryResult:
         found = await self._pipeline.page(selection, spec, call.context)
         if found.sorted_parts:
-            check_sorted_times(call.request, found.page.matches, found.sorted_parts, descending=spec.source.descending)
+            check_sorted_times(call.request, spec, found.page.matches, found.sorted_parts)
         return found
 
     def _sort_id(self, call: QueryCall) -> bytes:

@@ -19,6 +19,8 @@ from ringhold.core.language.indexes.text_times import check_order_of_times, firs
 from ringhold.core.language.values.paths import Path, names_of, path_text
 from ringhold.core.wire.merge import Match, NodeMatches
 from ringhold.node.state.statemachine.encoding import value_in_row
+from ringhold.node.state.statemachine.query_spec import QuerySpec
+from ringhold.node.state.storage.keyspace import END
 from ringhold.ring.topology import Topology
 
 from ..planning.selection_ranges import invalid
@@ -99,13 +101,13 @@ def tests_existence(condition: Condition, path: Path) -> bool:
     return isinstance(condition, Exists) and condition.path == path
 
 
-def check_times(request: QueryRequest, matches: Sequence[Match], following: bytes = b"") -> None:
+def check_times(request: QueryRequest, matches: Sequence[Match], following: Sequence[bytes] = ()) -> None:
     """Raises InvalidRequest if a page has sorted times as text, and wrongly. A model says itself what is a time.
 
     `following` is the `first_in_time` of the pairs after the page, as far as they are known.
     """
     if request.order_by and not request.sort_fields and matches:
-        positions = [pair for pair, _ in matches] + ([following] if following else [])
+        positions = [pair.partition(END)[0] for pair, _ in matches]  # a key may be a time too
         has_rows = bool(matches[0][1])  # a large offset skips only pairs
         check_order_of_times(
             request.order_by,
@@ -113,14 +115,23 @@ def check_times(request: QueryRequest, matches: Sequence[Match], following: byte
             lambda number: value_in_row(matches[number][1]) if has_rows else b"{}",
             is_projected=bool(request.fields) or not has_rows,
         )
+        for each in following:
+            check_times(request, [matches[-1], (each, b"")])
 
 
 def check_sorted_times(
-    request: QueryRequest, page: Sequence[Match], answers: Sequence[NodeMatches], *, descending: bool
+    request: QueryRequest, spec: QuerySpec, page: Sequence[Match], answers: Sequence[NodeMatches]
 ) -> None:
-    """`check_times` for a sort in memory. It has seen all values, so a page also fails if it lacks an earlier time."""
-    if page and not request.sort_fields:
+    """`check_times` for a sort in memory. It has seen all values, so a page also fails if it lacks an earlier time.
+
+    A leader that may stop early in the order of an index has not. Its choice must not show (P19), so such a sort is
+    checked like any page of that index.
+    """
+    sorting, rivals, descending = spec.result.sorting, spec.test.rivals, spec.source.descending
+    if (sorting is not None and sorting.index is not None) or (rivals is not None and rivals.sort_index):
+        check_times(request, page)
+    elif page and not request.sort_fields:
         last, is_after = page[-1][0], lt if descending else gt
         rest = [pair for each in answers for pair, _ in each.matches if is_after(pair, last)]
-        rest += [each.next_in_time for each in answers if each.next_in_time]
+        rest += [pair for each in answers for pair in each.next_in_time]
         check_times(request, page, first_in_time(rest, descending=descending))

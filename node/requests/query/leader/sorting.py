@@ -74,10 +74,10 @@ class BestMatches:
     def _drop(self, pair: bytes) -> None:
         self._dropped.append(pair)
         if len(self._dropped) >= DROPPED_AT_ONCE:
-            self._dropped = list(filter(None, [self.next_in_time()]))
+            self._dropped = self.next_in_time()
 
-    def next_in_time(self) -> bytes:
-        """The dropped pair by which the gateway sees whether times, sorted as text, have put a wrong match first."""
+    def next_in_time(self) -> list[bytes]:
+        """The dropped pairs by which the gateway sees whether times, sorted as text, have put a wrong match first."""
         return first_in_time(self._dropped, descending=self._descending)
 
     def in_order(self) -> list[Match]:

@@ -921,12 +921,12 @@ class QueryReply(_message.Message):
     is_sorting: bool
     index_has_all_matches: bool
     sorts_arrays_by_entries: bool
-    next_in_time: bytes
+    next_in_time: _containers.RepeatedScalarFieldContainer[bytes]
     slices: int
     is_stopped: bool
     shortcuts: _containers.ScalarMap[str, int]
     examined_besides: int
-    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., next_in_time: _Optional[bytes] = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
+    def __init__(self, pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ..., has_more: bool = ..., refused_groups: _Optional[_Iterable[int]] = ..., leader_hints: _Optional[_Iterable[str]] = ..., behind_ms: _Optional[int] = ..., lost_groups: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[_Union[GroupCount, _Mapping]]] = ..., examined: _Optional[int] = ..., read_until: _Optional[bytes] = ..., catalog: _Optional[bytes] = ..., is_narrowed: bool = ..., sort_work: _Optional[int] = ..., sort_ties: _Optional[int] = ..., absent_sort_fields: _Optional[int] = ..., is_sorting: bool = ..., index_has_all_matches: bool = ..., sorts_arrays_by_entries: bool = ..., next_in_time: _Optional[_Iterable[bytes]] = ..., slices: _Optional[int] = ..., is_stopped: bool = ..., shortcuts: _Optional[_Mapping[str, int]] = ..., examined_besides: _Optional[int] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ("groups", "after", "wait")
