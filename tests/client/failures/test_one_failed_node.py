@@ -19,6 +19,7 @@ from support.virtual_time import end_tasks, pass_time, virtual_time
 
 import ringhold.api.client
 from ringhold import RingholdError
+from ringhold.api.client._async.records import AsyncRecordStore
 
 FAULTS = {
     "killed": RemoteCluster.kill,
@@ -209,10 +210,12 @@ WITHOUT_CALLS = {
 
 
 def public_methods():
-    """Those of all public classes but `AsyncAdmin`."""
+    """Those of all public classes but `AsyncAdmin`, and those that views and collections share."""
     for name in ringhold.api.client.__all__:
         if name.startswith("Async") and name != "AsyncAdmin":
-            source = inspect.getsource(getattr(ringhold.api.client, name))
+            kind = getattr(ringhold.api.client, name)
+            shared = [AsyncRecordStore] if issubclass(kind, AsyncRecordStore) else []
+            source = "".join(map(inspect.getsource, [kind, *shared]))
             yield from (
                 f"{name}.{each}" for each in re.findall(r"^    (?:async )?def ([a-z]\w*)", source, re.MULTILINE)
             )
