@@ -13,9 +13,11 @@ from .errors import BulkError, InvalidOptions
 
 CHECKPOINT_BYTES_MAX = 1 * MIB
 
-EXPORT_RULES = {"the release": "2"}
-IMPORT_RULES = {"the release": "3"}
+RULES = {"the release": "2"}
 """Part of every task. Raise it when rows are read or written differently, so that no file is done half each way."""
+
+UTC_RULES = {"the release": "3"}
+"""In its place for the tables whose times and decimals 0.12.0 stored in another form."""
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=2**63 - 1)]
 SegmentNumber = Annotated[int, msgspec.Meta(ge=0, le=PARTITIONS_MAX)]

@@ -16,7 +16,7 @@ from ...core.language.keys import prefix_end
 from ..client import Client
 from ..errors import Reason, RingholdError
 from ..limits import MIB
-from .checkpoints import EXPORT_RULES, CheckpointFile, ExportPosition, cannot_resume
+from .checkpoints import RULES, CheckpointFile, ExportPosition, cannot_resume
 from .errors import BulkError, ExportInterrupted, ExportStopped, InvalidOptions
 from .export_pages import live_pages, snapshot_pages
 from .formats import EXPORT_FORMATS, PARTIAL_SUFFIX, STANDARD_STREAM, Format, format_of
@@ -97,7 +97,7 @@ def export_file(
             stream.flush()
         return counts()
     path = Path(name).resolve()
-    task = EXPORT_RULES | {"the cluster": topology.cluster_id, "the format": form, "the selection": repr((start, end))}
+    task = RULES | {"the cluster": topology.cluster_id, "the format": form, "the selection": repr((start, end))}
     checkpoint = CheckpointFile(path=path.with_name(path.name + CHECKPOINT_SUFFIX), task=task, kind=ExportPosition)
     with closing(ExportFile(path=path, encoding=encoding_of(form, name), checkpoint=checkpoint)) as target:
         if resume:

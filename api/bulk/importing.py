@@ -10,14 +10,16 @@ from itertools import dropwhile
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
+from ...core.language.documents.json_forms import TypeName
 from ...core.text.listing import count_text
 from ...core.text.wording import worded
 from ..client import Client
 from ..errors import AccessDenied, InvalidRequest, RingholdError
-from .checkpoints import IMPORT_RULES, CheckpointFile, ImportPosition
+from .cell_types import ColumnType
+from .checkpoints import RULES, UTC_RULES, CheckpointFile, ImportPosition
 from .csv_rows import CsvTable
 from .errors import ImportCounts, ImportStopped, InvalidOptions
-from .formats import STANDARD_STREAM, Format
+from .formats import STANDARD_STREAM, ExtendedJson, Format
 from .json_rows import json_rows
 from .layout import FileLayout
 from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
@@ -200,6 +202,18 @@ def regular_path_of(source: BinaryIO) -> str | None:
     return name if os.path.samestat(os.stat(name), os.fstat(source.fileno())) else None
 
 
+def reading_task(layout: FileLayout) -> dict[str, str]:
+    """What decides how rows become records. It is spelled as by 0.12.0 where that made the same, so its imports resume.
+
+    `overwrite` is no part of it: the rows that an earlier attempt has refused count as bad lines in any case.
+    """
+    has_times = any(ColumnType.parse(each).kind == TypeName.DATETIME for each in layout.types)
+    rules = UTC_RULES if has_times or (layout.is_table and layout.form is Format.PARQUET) else RULES
+    if layout.extended_json == ExtendedJson.KEEP:
+        layout = replace(layout, extended_json=None)
+    return rules | {"one of the options": repr(layout).replace(", extended_json=None)", ")")}
+
+
 class ImportRun:
     """Imports `source`. Only a regular file has checkpoints."""
 
@@ -226,10 +240,9 @@ class ImportRun:
         self._checkpoint: CheckpointFile[ImportPosition] | None = None
         if file := regular_path_of(source):
             status = os.fstat(source.fileno())
-            task = IMPORT_RULES | {
+            task = reading_task(layout) | {
                 "the cluster": topology.cluster_id,
                 "the size or the time of the file": f"{status.st_size} {status.st_mtime_ns}",
-                "one of the options": repr((layout, overwrite)),
             }
             path = Path(os.path.realpath(file) + CHECKPOINT_SUFFIX)
             self._checkpoint = CheckpointFile(path=path, task=task, kind=ImportPosition)

@@ -456,7 +456,7 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
 
             wait_until(has_ended_after_signal, "the import has ended")
     cluster.calls.clear()
-    for other in (["--key", "n", "--overwrite"], ["--key", "id"]):
+    for other in (["--key", "n"], ["--key", "id", "--extended-json", "convert"]):
         assert "one of the options is not the same" in ringhold("import", str(file), *other, "--resume").err
     ended = ringhold("import", str(file), "--key", "id", "--overwrite", "--resume")
     assert (ended.code, ended.out) == (1, b"imported 4000 rows as 3000 records, 1 bad line\n")
@@ -464,6 +464,36 @@ def test_an_interrupted_and_resumed_import_gives_exactly_the_rows(
     stored = {int(key): json.loads(row.value)["n"] for key, row in cluster.store.rows.items()}
     assert stored == {number % 3_000: number for number in range(4_000)}
     assert not checkpoint.exists()
+
+
+LAYOUT_OF_0_12 = (
+    "FileLayout(form=<Format.JSONL: 'jsonl'>, keys=['id'], indexes=[], encoding=None, prefix=b'', trim=False, "
+    "quotes=None, sheet=None, decimal_comma=False, time_zone=None, types=(), infer_types=False, nulls=(), "
+    "number_rows=False, decimal_point=False, delimiter=None, columns=(), header_line=None)"
+)
+
+
+@pytest.mark.parametrize("options", [[], ["--overwrite"], ["--extended-json", "keep"]])
+def test_an_import_of_0_12_is_resumed(ringhold, cluster, tmp_path, options):
+    file, checkpoint = tmp_path / "rows.jsonl", tmp_path / "rows.jsonl.import-state"
+    file.write_text(rows(500) + "bad\n" + '{"id": "last"}\n')
+    assert ringhold("import", str(file), "--key", "id", "--bad-lines-max", "1").code == 1
+    saved = json.loads(checkpoint.read_text())
+    saved["task"] |= {"the release": "2", "one of the options": LAYOUT_OF_0_12}
+    checkpoint.write_text(json.dumps(saved))
+    ended = ringhold("import", str(file), "--key", "id", "--resume", *options)
+    assert (ended.err.splitlines()[0], ended.out) == ("resuming after line 501", b"imported 501 records, 1 bad line\n")
+
+
+def test_an_import_of_0_12_is_not_resumed_if_its_times_had_another_form(ringhold, cluster, tmp_path):
+    file, checkpoint = tmp_path / "rows.csv", tmp_path / "rows.csv.import-state"
+    file.write_text("id,at\n" + "".join(f"{n},2026-01-31T12:00+01:00\n" for n in range(500)) + "bad,bad\n")
+    command = ("import", str(file), "--key", "id", "--type", "at:datetime", "--bad-lines-max", "1")
+    assert ringhold(*command).code == 1
+    saved = json.loads(checkpoint.read_text())
+    saved["task"]["the release"] = "2"
+    checkpoint.write_text(json.dumps(saved))
+    assert "the release is not the same" in ringhold(*command, "--resume").err
 
 
 @pytest.mark.long
