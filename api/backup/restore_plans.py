@@ -18,6 +18,7 @@ from ...ring.hashing import hashed_part
 from ..client import Client, DeclaredIndex
 from ..client._blocking.paging import names_with_entries
 from ..client._blocking.sender import sender_of
+from ..client._core.call_rules import ends_in_word
 from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
@@ -153,7 +154,8 @@ class RestorePlanner:
             survey = self._survey(chain, selection, position, index_check, contested)
         if self._target and not survey.total:  # with --overwrite a misspelt prefix would only delete
             raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record {self._read.place}")
-        if survey.wants_prefix and survey.wanted > 1 and position.only_missing and not (self._to_prefix or is_resumed):
+        may_mean_key = survey.wants_prefix and ends_in_word(self._prefix)  # `users/` stands for the keys under it
+        if may_mean_key and survey.wanted > 1 and position.only_missing and not (self._to_prefix or is_resumed):
             raise RestoreRefused(
                 f"--prefix is the key of a missing record, and {survey.wanted - 1} more with longer keys would return "
                 "too. To restore only that record, use --key. To restore the others as well, then repeat this command"

@@ -372,6 +372,13 @@ def test_one_key_is_restored_without_its_neighbours(client, destination, restore
     restore("--key", "r/1", "--prefix", "r/", code=2, says="omit the prefixes")
 
 
+def test_a_prefix_with_a_separator_is_restored_although_it_is_a_key(client, destination, restore):
+    client.set("r/", "the folder")
+    backup.create_backup(client, destination)
+    client.delete_range(prefix="r/")
+    assert restore("--prefix", "r/", "--only-missing")["records"] == len(RECORDS) + 1
+
+
 def test_one_key_takes_no_unique_value_from_another_record(client, destination, restore):
     declare_unique(client)
     backup.create_backup(client, destination)
