@@ -14,11 +14,12 @@ from msgspec import UNSET, Meta, UnsetType, field
 
 from ringhold.api.errors import InvalidRequest, Reason, RingholdError, number_in
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.core.language.documents.json_forms import json_bytes, parse_token, token_text
+from ringhold.core.language.documents.json_forms import expiry_text, json_bytes, parse_token, token_text
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX
 from ringhold.core.language.indexes.index_values import encode_index_value, join_fields
 from ringhold.core.text.durations import DURATION, parse_duration
 
+from ...base.runtime.clock import wall_clock_ms
 from .call import RestCall, Route
 from .models import AnswerModel, RecordJson, Token, Written, WrittenIndexValue, in_slices, record_json
 from .parameters import Parameters, ValueType, text
@@ -164,9 +165,17 @@ def change_json(change: kv_pb2.Change) -> ChangeJson:
         kind=KINDS[change.kind], key=json_bytes(change.key), partition=change.partition, version=change.version
     )
     if change.HasField("record"):
-        answer.record = record_json(change.record)
+        answer.record = dated_record_json(change.record, change)
     if change.HasField("previous"):
-        answer.previous = record_json(change.previous)
+        answer.previous = dated_record_json(change.previous, change)
+    return answer
+
+
+def dated_record_json(record: kv_pb2.Record, change: kv_pb2.Change) -> RecordJson:
+    """A record of a change, with the time at which it expires. One that has expired has no TTL left."""
+    answer = record_json(record)
+    if record.ttl_ms or change.kind == kv_pb2.CHANGE_KIND_EXPIRE:
+        answer.expires_at = expiry_text(record.ttl_ms / 1000, wall_clock_ms() - change.age_ms)
     return answer
 
 

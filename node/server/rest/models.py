@@ -64,7 +64,10 @@ class ProblemJson(AnswerModel, kw_only=True):
 
 
 class RecordJson(ReadModel, kw_only=True):
-    """A record. With `keys_only` it has only the key. Bytes are a string if they are UTF-8, else `{"base64": …}`."""
+    """A record. With `keys_only` it has only the key. Bytes are a string if they are UTF-8, else `{"base64": …}`.
+
+    Only a watch sends `expires_at`, because its `ttl_s` counts from the change.
+    """
 
     key: Written
     value: Written | UnsetType = UNSET
@@ -72,6 +75,7 @@ class RecordJson(ReadModel, kw_only=True):
     create_version: int | UnsetType = UNSET
     indexes: dict[str, list[Written]] | UnsetType = UNSET
     ttl_s: float | UnsetType = UNSET
+    expires_at: str | UnsetType = UNSET
 
 
 def record_json(record: kv_pb2.Record) -> RecordJson:

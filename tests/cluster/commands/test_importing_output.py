@@ -3,12 +3,13 @@
 import json
 import time
 from collections.abc import Iterator
+from itertools import chain, islice
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from support.command_line import RunCommand, runner_for
-from support.nodes import node_processes, running_nodes
+from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import Client, Set
 from ringhold.api.bulk import loading
@@ -20,10 +21,15 @@ RECORDS = [Set(f"k{n}", b'{"n": %d}' % n, {"tag": ["x", n]}, ttl=3_600) for n in
 
 
 @pytest.fixture(scope="module")
-def endpoint(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
     (node,) = node_processes(tmp_path_factory.mktemp("one"), 1, ["--partitions", "2"])
     with running_nodes([node]):
-        yield node.grpc
+        yield node
+
+
+@pytest.fixture
+def endpoint(node: NodeProcess) -> str:
+    return node.grpc
 
 
 @pytest.fixture
@@ -75,21 +81,27 @@ def test_a_printed_record_is_not_revived(ringhold: RunCommand, client: Client, c
     assert (ended.code, json.loads(ended.out)["expired"], contents(client)) == (0, 1, [])
 
 
-def test_a_watch_prints_when_its_records_expire_also_if_it_resumes_later(ringhold: RunCommand, client: Client) -> None:
+@pytest.mark.parametrize("interface", ["command", "rest"])
+def test_a_watch_prints_when_its_records_expire_also_if_it_resumes_later(ringhold, client, node, interface):
     """The token has expired before its change is printed, so neither its record nor the previous one returns."""
     with client.watch(prefix="token/") as watch:
         start = token_text(watch.token)
         client.set("token/2", "long", ttl=3_600)
         client.set("token/1", "short", ttl=1)
         assert [next(watch).kind for _ in range(3)].count("expire") == 1
-    printed = ringhold("watch", "--prefix", "token/", f"--resume={start}", "--previous", "--limit", "3", "-o", "json")
-    changes = [json.loads(line) for line in printed.out.splitlines()]
+    if interface == "command":
+        printed = ringhold("watch", "--prefix=token/", f"--resume={start}", "--previous", "--limit", "3", "-o", "json")
+        changes = [json.loads(line) for line in printed.out.splitlines()]
+    else:
+        with node.open_http(f"/v1/watch?prefix=token/&with_previous=true&after={start}", 60) as events:
+            pages = (json.loads(line.removeprefix(b"data:")) for line in events if line.startswith(b"data:"))
+            changes = list(islice(chain.from_iterable(pages), 3))
     records = [json.dumps(change.get("record") or change["previous"]) for change in changes]
     client.delete_range(whole_cluster=True)
     ended = ringhold(
         "import", "-", "--allow-repeated-keys", "--overwrite", "-o", "json", stdin="\n".join(records).encode()
     )
-    assert (ended.code, json.loads(ended.out)["expired"]) == (0, 2), printed
+    assert (ended.code, json.loads(ended.out)["expired"]) == (0, 2), changes
     assert [(each.key, 3_000 < each.ttl_s < 3_599.5) for each in client.scan()] == [(b"token/2", True)]
 
 
