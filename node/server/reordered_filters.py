@@ -11,7 +11,7 @@ from copy import copy
 from typing import Any
 
 from ringhold.core.language.filters.arrangements import VALUE_LISTS, Conditions, json_text, with_sorted_values
-from ringhold.core.language.filters.parsing import FILTER_BYTES_MAX, parse_json
+from ringhold.core.language.filters.parsing import FILTER_BYTES_MAX, parse_filter, parse_json
 from ringhold.core.wire.page_token import TokenOfOtherQuery
 from ringhold.core.wire.token_envelopes import MARK, Envelope, envelope_in
 from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
@@ -36,6 +36,7 @@ def in_any_order(handler: Handler, feature_level: Callable[[], int]) -> Handler:
         is_enabled = feature_level() >= TOKEN_ENVELOPES_LEVEL
         envelope = envelope_in(request.page_token) or Envelope(request.page_token)
         if envelope.arrangement is not None:
+            parse_filter(json_text(written))  # only its limits keep the cost of an arrangement low
             written = Conditions(written).arranged(envelope.arrangement)
         in_order = with_sorted_values(written) if is_enabled or envelope.token else written
         try:

@@ -1,6 +1,9 @@
 """Gateways of two releases continue each other's pages, and page and watch tokens outlast the upgrade (P14, P15)."""
 
 import json
+import os
+import subprocess
+import sys
 from copy import copy
 from itertools import cycle
 
@@ -14,9 +17,10 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, que
 
 pytestmark = pytest.mark.exhaustive
 
+RELEASES = {**ROLLING_RELEASES, "0.12.0": RELEASE_0_12}
 RECORDS = 24
 LIMITS = {f"RINGHOLD_LIMITS__PAGE_{name}_MAX": "3" for name in ("ITEMS", "COUNTED", "EXAMINED")}
-ODD = '{"odd": 1}'
+ODD = '{"odd": {"$in": [3, 1]}}'
 CRITERIA = {"filter": '{"n": {"$gte": 0}}', "prefix": b"a/"}
 WHOLE = {"index": "by_n", "select": {}}
 READS = [
@@ -41,9 +45,10 @@ def changes(prefix):
     """Each changes half of the records under the prefix."""
     return [
         queries_pb2.PatchMatchesRequest(
-            criteria={"filter": '{"n": {"$gte": 12}}', "prefix": prefix}, edits={"merge": b'{"seen": 1}'}
+            criteria={"filter": json.dumps({"n": {"$in": list(range(23, 11, -1))}}), "prefix": prefix},
+            edits={"merge": b'{"seen": 1}'},
         ),
-        kv_pb2.DeleteRangeRequest(filtered={"prefix": prefix}, filter='{"odd": 0}'),
+        kv_pb2.DeleteRangeRequest(filtered={"prefix": prefix}, filter='{"odd": {"$in": [2, 0]}}'),
         kv_pb2.DeleteMatchesRequest(
             query={"index": "by_n", "filtered": {}, "filter": ODD}, whole_index=True, key_prefix=prefix
         ),
@@ -94,7 +99,7 @@ def upgrade(node):
     node.wait_until_ready()
 
 
-@pytest.mark.parametrize("release", ROLLING_RELEASES.values(), ids=ROLLING_RELEASES)
+@pytest.mark.parametrize("release", RELEASES.values(), ids=RELEASES)
 def test_tokens_pass_between_the_releases(release, tmp_path):
     old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
     old.environment = new.environment = LIMITS
@@ -151,3 +156,59 @@ def test_a_filter_borrows_from_indexes_only_once_no_gateway_is_of_0_12(tmp_path)
         assert [len(result(nodes, query, first)[0]) for first in (begun, None)] == [RECORDS // 2, RECORDS]
         done = RELEASE_0_12.python("-c", COLLECTION_OF_0_12, new.grpc)
         assert (done.stderr, done.stdout) == ("", f"{RECORDS}\n")
+
+
+PAGE_OF_EACH_QUERY = """
+import json, sys, pydantic, ringhold
+
+class Ticket(pydantic.BaseModel):
+    __indexes__ = (ringhold.Index("inbox", "tenant", "assignee", "-n"),)
+    tenant: str
+    n: int
+    assignee: str | None = None
+
+address, tokens = sys.argv[1], json.loads(sys.argv[2])
+wanted = {"n": {"$in": [5, 3, 1, 0, 2, 4]}}
+calls = [
+    lambda **it: client.query(wanted, prefix="t/", allow_scan=True, **it),
+    lambda **it: client.scan(prefix="t/", filter=wanted, **it),
+    lambda **it: tickets.scan(filter=wanted, **it),
+    lambda **it: tickets.shard("a").query({"assignee": None}, order_by="-n", **it),
+]
+pages = []
+for call, token in zip(calls, tokens or [None] * len(calls)):
+    with ringhold.Client(address, timeout=60) as client:  # each page is the first call of a client
+        tickets = client.collection(Ticket, prefix="t/", shard_key="tenant")
+        if tokens is None:
+            tickets.ensure_indexes()
+            tickets.shard("a").set_many((str(n), Ticket(tenant="a", n=n)) for n in range(6))
+        page = call(limit=2, page_token=token)
+        pages.append(([int(each.key[-1:]) for each in page], page.next_page_token))
+print(json.dumps(pages))
+"""
+
+
+def page_of_each_query(release, node, tokens):
+    environment = os.environ | (release.environment if release else {})
+    command = [sys.executable, "-P", "-c", PAGE_OF_EACH_QUERY, node.grpc, json.dumps(tokens)]
+    return json.loads(subprocess.check_output(command, env=environment, timeout=120))
+
+
+def test_clients_of_both_releases_continue_each_others_pages(tmp_path):
+    def numbers(*turns):
+        found, tokens = [[], [], [], []], []
+        for release, node in turns:
+            pages = page_of_each_query(release, node, tokens)
+            found = [earlier + page for earlier, (page, _) in zip(found, pages, strict=True)]
+            tokens = [token for _, token in pages]
+        return found
+
+    old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
+    old.release = RELEASE_0_12
+    expected = [[0, 1, 2, 3, 4, 5]] * 3 + [[5, 4, 3, 2, 1, 0]]
+    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
+        page_of_each_query(RELEASE_0_12, old, None)
+        assert numbers((None, new), (RELEASE_0_12, old), (None, old)) == expected
+        upgrade(old)
+        client.admin.change(RaiseFeatureLevel())
+        assert numbers((RELEASE_0_12, new), (None, old), (RELEASE_0_12, new)) == expected

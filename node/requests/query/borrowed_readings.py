@@ -283,7 +283,7 @@ def _selection_in(request: Any) -> Any:
 
 
 def _is_of_other_request(error: RingholdError) -> bool:
-    return error.reason == Reason.REQUEST_ID_REUSED or isinstance(error.__cause__ or error, TokenOfOtherQuery)
+    return error.reason == Reason.REQUEST_ID_REUSED or isinstance(error, TokenOfOtherQuery)
 
 
 def _without_positions(path: Path) -> Path:

@@ -122,7 +122,7 @@ class MatchPatches:
             page = position_in(request.page_token, checksum, PatchPage)
         except InvalidRequest as error:
             message = "the page token is damaged, or belongs to other criteria, other edits or another user"
-            raise page_token.invalid_token(message) from error
+            raise type(error)(error.reason, message) from error  # after TokenOfOtherQuery, callers try another filter
         self._pages.check_keys(page.pending, partial(is_selected_key, request.criteria))
         last_key = page.following.last_key if page.following else b""
         is_within = last_key.startswith(prefix) and len(last_key) <= self._scatter_gather.limits.key_bytes_max
