@@ -230,6 +230,9 @@ def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, tex
             has_other_default = stored_values(definition, 0, text) and not stored_values(index.definition, 0, text)
             return field if has_other_default else None
         stored = stored_values(definition, place, text)
+        hides_value = stored and not shown and has_json_form(value)
+        if hides_value and not stored_values(index.definition, place, written_json(value)):
+            return field  # a query for None reads only the entries without a value
         if is_indexed_as_shown(descriptor_at(index.model, field.names), field.values_in(value)):
             if any(map(stored.isdisjoint, shown)):
                 return field

@@ -104,6 +104,26 @@ async def test_a_value_that_only_the_models_code_produces_is_missed_only_if_chec
         assert await keys_of(shard.query({"at": {"$gt": 0}})) == [1, 2]
 
 
+@virtual_time
+async def test_check_lists_a_value_that_the_model_turns_into_none():
+    class Task(pydantic.BaseModel):
+        __indexes__ = (Index("inbox", "team", "owner"),)
+        team: str
+        owner: Annotated[str | None, pydantic.AfterValidator(lambda name: name or None)] = None
+
+    async with client_of() as client:
+        tasks = client.collection(Task, prefix="t/", shard_key="team")
+        shard = tasks.shard("a")
+        for key, owner in enumerate([{"owner": ""}, {"owner": None}, {}, {"owner": "ann"}]):
+            await client.set(shard.key(str(key)), json.dumps({"team": "a", **owner}))
+        with pytest.raises(Conflict, match="would miss records"):
+            await tasks.ensure_indexes()
+        assert [(each.key, each.field) for each in await shard.check()] == [(b"0", "owner")]
+        await tasks.migrate()
+        await tasks.ensure_indexes()
+        assert await keys_of(shard.query({"owner": None})) == [0, 1, 2]
+
+
 class Ticket(pydantic.BaseModel):
     __indexes__ = (
         Index("by_email", "tenant", "email:caseless", unique=True),
