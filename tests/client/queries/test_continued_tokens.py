@@ -5,7 +5,9 @@ import random
 from contextlib import asynccontextmanager
 from copy import copy
 from datetime import UTC, datetime
+from functools import partial
 from itertools import cycle, permutations
+from typing import Annotated
 
 import msgspec
 import pydantic
@@ -14,13 +16,14 @@ from model.cluster import ModelCluster, client_of, replaced
 from model.worlds import World
 from support.virtual_time import virtual_time
 
-from ringhold import Index, InvalidRequest, Set
+from ringhold import Codec, Index, InvalidRequest, Set
 from ringhold.api.client._async.sender import sender_of
 from ringhold.api.client._collections.queries.continued_filters import ContinuedFilter
 from ringhold.api.client._collections.queries.selections import IndexUse, PlannedSelection
 from ringhold.api.client._core.pages import decode_token, encode_token, envelope_of
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.core.wire.token_envelopes import MARK
+from ringhold.core.language.filters.arrangements import Conditions
+from ringhold.core.wire.token_envelopes import MARK, Envelope, envelope_in
 from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
 
 pytestmark = pytest.mark.long
@@ -70,17 +73,28 @@ async def paged(begin):
     return [key for page in pages for key in page]
 
 
+class Row(pydantic.BaseModel):
+    n: int
+    odd: int = 0
+    tags: list[str]
+    sizes: list[int]
+
+
 @pytest.mark.parametrize("wanted", FILTERS, ids=str)
 @virtual_time
 async def test_each_page_may_list_the_conditions_in_another_order(wanted):
     dice = random.Random(1)
     async with client_of() as client:
         await store(client)
+        view = client.namespace("r/").with_codec(Codec.json(Row))
         for call in (
             lambda **it: client.query(prefix="r/", **it),
             lambda **it: client.query(prefix="r/", order_by="-odd", **it),
             lambda **it: client.scan(prefix="r/", **it),
             lambda **it: client.find("n", **it),
+            view.query,
+            lambda **it: view.scan(prefix="", **it),
+            lambda **it: view.find("n", **it),
         ):
 
             def begin(token, call=call):
@@ -157,14 +171,34 @@ async def test_the_token_of_another_filter_is_refused(first, other):
             await sender_of(client).bulk_read(request, None)
 
 
+@virtual_time
+async def test_a_gateway_arranges_no_filter_that_is_beyond_the_limits(monkeypatch):
+    """That takes quadratic time."""
+    monkeypatch.delattr(Conditions, "arranged")
+    request = queries_pb2.QueryRequest(criteria={"filter": json.dumps({"$or": [{"n": 1}] * 5_000})})
+    request.page_token = Envelope(b"", b"\x01").encode()
+    async with client_of() as client:
+        with pytest.raises(InvalidRequest, match="at most 200 conditions"):
+            await sender_of(client).bulk_read(request, None)
+
+
 @asynccontextmanager
-async def before_envelopes():
-    cluster = ModelCluster(World(0, 2, has_slow_disks=False, limits={}, constants={}, client={}))
+async def before_envelopes(**limits):
+    cluster = ModelCluster(World(0, 2, has_slow_disks=False, limits=limits, constants={}, client={}))
     with cluster.installed(), replaced("FEATURE_LEVEL", TOKEN_ENVELOPES_LEVEL - 1, "simulation.world.machines"):
         await cluster.start()
         async with cluster.client() as client:
             yield client
     assert not cluster.failures, cluster.failures
+
+
+@virtual_time
+async def test_every_call_continues_with_unsorted_values_before_the_level_is_raised():
+    async with before_envelopes(page_items_max=3, page_examined_max=3, page_counted_max=3) as client:
+        await store(client)
+        for request in stock_requests(json.dumps(FILTERS[0])):
+            keys, count = await stock_result(client, cycle([request]))
+            assert len(keys) + count == 10, request
 
 
 class Ticket(pydantic.BaseModel):
@@ -181,6 +215,7 @@ INDEXES = {
     "by_priority": Index("by_priority", "tenant", "priority", "assignee", "-created"),
     "by_created": Index("by_created", "created"),
     "by_votes": Index("by_votes", "votes"),
+    "inbox": Index("inbox", "tenant", "assignee", "-created"),
     "urgent": Index("urgent", "priority", filter={"status": "open"}),
 }
 WANTED = {"status": "open", "priority": {"$in": [2, 1]}, "assignee": None, "votes": {"$all": [2, 1]}}
@@ -255,8 +290,22 @@ async def test_tokens_have_no_envelope_while_a_gateway_may_refuse_it():
             page = shard.query(wanted, limit=2)
             keys = await keys_of(page)
         assert envelope_of(page.next_page_token) is None
+        own = shard.query(wanted, limit=2)
+        assert (await keys_of(own), own.next_page_token) == (keys, page.next_page_token)
         keys += await keys_of(shard.query(wanted, page_token=page.next_page_token))
         assert keys == [b"3", b"6", b"0", b"7", b"1", b"4"]
+
+
+@virtual_time
+async def test_a_sort_that_0_12_refuses_uses_the_index_before_the_level_is_raised():
+    async with before_envelopes(sort_examined_max=4) as client:
+        tickets = tickets_of(client, "inbox")
+        await store_tickets(tickets)
+
+        def begin(token):
+            return tickets.shard("acme").query({"assignee": None}, order_by="-created", limit=4, page_token=token)
+
+        assert await paged(begin) == [b"7", b"5", b"3", b"1", b"8", b"6", b"4", b"2", b"0"]
 
 
 def with_use(token, use):
@@ -278,3 +327,21 @@ async def test_a_forged_translation_adds_no_condition():
         assert ContinuedFilter(model=tickets.model, given={}, token=with_use(token, probing)).first_use is None
         with pytest.raises(InvalidRequest, match="damaged"):
             tickets.query({"status": "open"}, page_token=with_use(token, IndexUse([([], [])])))
+
+
+@virtual_time
+async def test_a_forged_index_filter_reveals_nothing_about_another_field():
+    class Note(pydantic.BaseModel):
+        status: Annotated[str, pydantic.AfterValidator(str.lower)]
+        secret: int
+
+    async with client_of() as client:
+        notes = client.collection(Note, prefix="n/")
+        await client.batch([Set(f"n/{n}", json.dumps({"status": "OPEN", "secret": n})) for n in range(5)])
+        query = partial(notes.query, {"status": "open"}, allow_scan=True)
+        page = query(limit=1)
+        await keys_of(page)
+        probing = IndexUse([(["secret"], ['{"$or": [{"status": "open"}, {"secret": {"$gt": 2}}]}'])])
+        checksum, node_token, _ = decode_token(with_use(page.next_page_token, probing))
+        from_start = msgspec.structs.replace(envelope_in(node_token), token=b"")
+        assert len(await keys_of(query(page_token=encode_token(checksum, from_start.encode(), None)))) == 5

@@ -15,7 +15,7 @@ from ringhold.api.errors import (
     format_key,
 )
 from ringhold.core.language.arguments import Duration, check_bool, check_str
-from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL
+from ringhold.ring.feature_levels import ASSUMED_INDEXES_LEVEL, TOKEN_ENVELOPES_LEVEL
 
 from ..._async import timers
 from ..._async.paging import PAUSE_S_MAX, PAUSES_S, index_listing
@@ -214,6 +214,10 @@ class AsyncCollectionIndexes:
         """Returns the selection as 0.12.0 translates it for the recently listed indexes."""
         listed = self._sender.recent_indexes.indexes
         return selection.narrowed_only_where_certain(self._undeclared_among(listed), listed)
+
+    def may_have_earlier_clients(self) -> bool:
+        """Whether the upgrade from 0.12.0 has not been completed by raising the feature level."""
+        return self._sender.feature_level() < TOKEN_ENVELOPES_LEVEL
 
     def needs_confirmation(self, chosen: PlannedSelection) -> bool:
         """Whether the translation assumes indexes, and some node may not check that they exist."""

@@ -492,6 +492,8 @@ async def run_planned(
     """
     await indexes.before_query(timeout, writes=writes)
     chosen = first or (await indexes.with_recent(selection, timeout) if selection.depends_on_indexes else selection)
+    if first is None and chosen.index_use.adds_shard_key and indexes.may_have_earlier_clients():
+        chosen = indexes.for_earlier_token(selection)  # so that they can continue its pages
     if writes and indexes.needs_confirmation(chosen):
         chosen = selection
     refused: set[tuple[str | None, tuple[int, ...]]] = set()

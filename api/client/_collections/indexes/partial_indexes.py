@@ -59,6 +59,13 @@ class PartialFilters:
                 found |= set.intersection(*map(inner.required_by, branches))
         return found
 
+    def add_no_condition_to(self, given: Mapping[str, Any]) -> bool:
+        """Whether each index filter that follows from a filter or a branch only repeats its conditions."""
+        met, inner = self.entered(given)
+        branches = [each for name, parts in _required(given) if name == "$or" for each in parts]
+        repeat = all(stored_conditions(dict(decoded_filter(each))) <= inner.known for each in met)
+        return repeat and all(map(inner.add_no_condition_to, branches))
+
     def share_a_field_with(self, written: Written) -> bool:
         paths = {path for each in self.texts for path in paths_of(parse_filter(each).root)}
         return bool(paths) and any(paths & paths_of(each) for each in stored_conditions(written))

@@ -19,6 +19,7 @@ from ringhold.core.wire.token_envelopes import Arrangement, decoded
 from ..._core.pages import envelope_of
 from ...operations import Filter
 from ..indexes.indexed_parts import IndexedPaths, tested_paths
+from ..indexes.partial_indexes import PartialFilters
 from .filters import stored_filter
 from .selections import IndexUse, checked_filter
 
@@ -43,7 +44,7 @@ class ContinuedFilter:
             if given is not None:
                 self.given = Conditions(checked_filter(given)).arranged(translation.arrangement)
             if translation.index_use is not None:
-                self.first_use = _checked(model, translation.index_use)
+                self.first_use = _checked(model, translation.index_use, self._written)
 
     @cached_property
     def _written(self) -> Mapping[str, Any]:
@@ -73,15 +74,17 @@ def _shortened(use: IndexUse, tested: set[str]) -> IndexUse:
     return msgspec.structs.replace(use, indexes=indexes)
 
 
-def _checked(model: type, use: IndexUse) -> IndexUse | None:
-    """Anybody can forge a token. A partial index's filter is only added where it changes no result, but a pattern in it
-    could fail on some values, and so reveal them. It must therefore be one of the model's own.
+def _checked(model: type, use: IndexUse, given: Mapping[str, Any]) -> IndexUse | None:
+    """Anybody can forge a token, and a partial index's filter could reveal stored values: a pattern by failing on some,
+    and a branch of `$or` by selecting records that the query leaves in doubt. Such a filter must be the model's own.
     """
     if not all(each.fields for each in use.indexes) or not all(0 <= each < 2**64 for each in use.assumed_ids):
         raise damaged_token()
-    patterns = {text for each in use.indexes for text in each.filters if parse_filter(text).has_pattern}
-    declared = (stored_filter(model, each.filter) for each in getattr(model, "__indexes__", ()) if each.filter)
-    return use if not patterns or patterns.issubset(declared) else None
+    if not (texts := {text for each in use.indexes for text in each.filters}):
+        return use
+    texts -= {stored_filter(model, each.filter) for each in getattr(model, "__indexes__", ()) if each.filter}
+    has_pattern = any(parse_filter(each).has_pattern for each in texts)
+    return use if not has_pattern and PartialFilters(model, [*texts]).add_no_condition_to(given) else None
 
 
 def snapshot_of(filter: Any) -> Any:
