@@ -273,8 +273,9 @@ class GuardedQueries:
             response.explanation.SetInParent()
             response.explanation.index = definition_of(examination.source, planned).name if read.index else ""
         stored = examination.matches
-        if read.index not in (NO_INDEX, planned.plan.spec.source.index) and not asked.order.fields:
+        if read.index not in (NO_INDEX, planned.plan.spec.source.index) and is_in_order:
             stored = await with_pauses(in_planned_order(stored, planned))
+            stored = stored if request.count_only else stored[: request.limit or None]
         steps = results_of(asked, planned, stored, is_in_order=is_in_order)
         matches = await filter_in_time(steps, asked.deadline - self._scatter_gather.router.clock.now(), next_idle_slice)
         if request.count_only:
@@ -294,17 +295,17 @@ class GuardedQueries:
     ) -> tuple[SourceReader, bool]:
         """Examine a source that is small enough. Also returns whether its matches are in the query's order.
 
+        Those of a rival need `in_planned_order` for that.
         All queries of a transaction share one limit, which the entries of other shards must not use up.
         """
         smallest: tuple[SourceReader, bool] | None = None
         limit = 0 if asked.request.count_only else asked.request.limit
-        for source, gives_order in sources_of(asked, planned):
-            is_in_order = gives_order
+        for source, is_in_order in sources_of(asked, planned):
             examination = SourceReader(
                 asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
             )
             if source.index and (rival := await self._narrower(asked, reservation, planned, examination)):
-                examination, is_in_order = rival, not asked.order.fields
+                examination = rival
             share_max = 1.0 if smallest is None else smallest[0].share
             if await examination.run(self._scatter_gather, planned.plan.groups, reservation, share_max):
                 smallest = examination, is_in_order
@@ -333,8 +334,8 @@ class GuardedQueries:
             return None
         of_rival = SourceReader(asked=asked, wanted=planned.filter, source=best, limit=0)
         with suppress(CatalogDiffers):
-            if await of_rival.run(scatter_gather, groups, reservation, 1.0):
-                return of_rival
+            if await of_rival.run(scatter_gather, groups, reservation, 1.0):  # its few records may be large
+                return None if await of_plan.run(scatter_gather, groups, reservation, of_rival.share) else of_rival
         return None
 
 
@@ -405,12 +406,14 @@ def definition_of(source: Source, planned: QueryPlan) -> IndexDefinition:
 def in_planned_order(matches: Sequence[Match], planned: QueryPlan) -> Sliced[list[Match]]:
     """Sort the matches of a rival as the plan would have met them: each at its first entry in the planned ranges."""
     edges, placed = selected_entries(planned.plan.spec), []
+    descending = planned.plan.spec.source.descending
     for key, row in matches:
         entries = split_valid_indexes(row[ROW_HEAD_BYTES:])
-        first = min([each for each in entries if bisect_right(edges, each) % 2], default=b"")  # odd: inside a range
+        selected = [each for each in entries if bisect_right(edges, each) % 2]  # odd: inside a range
+        first = (max if descending else min)(selected, default=b"")
         placed.append((first + key, key, row))
         yield ITEM_WORK * len(entries)
-    return [(key, row) for _, key, row in sorted(placed)]
+    return [(key, row) for _, key, row in sorted(placed, reverse=descending)]
 
 
 def results_of(
