@@ -36,17 +36,13 @@ def forced_ways(rng: random.Random, shortcut_chance: float) -> Iterator[Counter[
         ways = (yield from possible_shortcuts(choice, rng)) if rng.random() < shortcut_chance else []
         return rng.choice(ways or [PLANNED])
 
-    def always(*_):
-        yield from ()
-        return True
-
     def counted(choice, found):
         answered[kind_of(choice._way)] += 1
         return reported(choice, found)
 
     with ExitStack() as stack:
         stack.enter_context(patch.multiple(way_choice, COST_MIN=way_choice.LISTED_MAX, FIRST_ROWS=2))
-        stack.enter_context(patch.multiple(WayChoice, _best_way=any_way, _plan_costs_more=always, reported=counted))
+        stack.enter_context(patch.multiple(WayChoice, _best_way=any_way, reported=counted))
         yield answered
 
 

@@ -120,14 +120,14 @@ class Entries:
 
 
 class ShortcutView:
-    """An EngineView that counts the `rows` that are read, and whose `scan_keys` can read the plan through a rival.
+    """An EngineView that counts the `rows` and `entries` that are read, and can read the plan through a rival.
 
     `value` is the index value that all matches have, escaped and ended, or empty if they may differ. With one, the
     place of a record in the planned index follows from its key. Otherwise only its row tells it.
     """
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, value: bytes, key_prefix: bytes) -> None:
-        self.rows = 0
+        self.rows = self.entries = 0
         self._view = view
         self._spec = spec
         self._value = value
@@ -153,15 +153,17 @@ class ShortcutView:
         Raises RowsDamaged.
         """
         names = tuple({escape(each.index.encode()) for each in self._spec.source.by_index()})
+        # A sort fails beyond its limits, so it must get only those records that the plan has too. Their rows tell.
+        value = self._value if self._spec.result.sorting is None else b""
         listed: list[bytes] = []
         read_bytes = listed_bytes = 0
         for group in sorted(groups):
             keys = list(dict.fromkeys([key for each in rivals for key in each.keys.get(group, ())]))
             begin = prefix(Kind.INDEX, group)
             runs: list[list[bytes]] = []  # one sort of all could not pause
-            for some in batched(keys, per_slice(PAIR_WORK if self._value else LOOKUP_WORK), strict=False):
-                if self._value:
-                    before = begin + names[0] + self._value
+            for some in batched(keys, per_slice(PAIR_WORK if value else LOOKUP_WORK), strict=False):
+                if value:
+                    before = begin + names[0] + value
                     runs.append(sorted([before + key for key in some]))
                     yield PAIR_WORK * len(some)
                 else:
@@ -205,6 +207,11 @@ class ShortcutView:
             self._kept_bytes += len(stored)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
+        scans = self._scan_presented(ranges, limit, reverse)
+        self.entries += sum(map(len, scans))
+        return scans
+
+    def _scan_presented(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
         if self._followed is not None:
             return self._scan_followed(self._followed, ranges, limit, reverse)
         if (listed := self._listed) is None:

@@ -1,6 +1,8 @@
 """A query reads about what its best index needs, and a good plan reads no more than that."""
 
+import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import patch
 
 import pytest
 from model.cluster import client_of, replaced
@@ -8,6 +10,7 @@ from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest
+from ringhold.node.requests.query.leader.large_reads import LargeReads
 
 RECORDS = 1_200
 ANN = {"active": True, "user": 7}
@@ -117,3 +120,62 @@ async def test_a_transaction_guards_the_narrow_range_and_sees_phantoms_in_it():
             assert await runs_with(view.delete("0001")) == [[7, 307, 607, 907]], "in the order of the plan"
             assert await runs_with(view.set("x", ANN | {"n": 8}), limit=3) == [[7, 307, 607], [7, 8, 307]]
             assert await runs_with(view.delete("x"), order_by="-n") == [[907, 607, 307, 8, 7], [907, 607, 307, 7]]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_large_records_of_a_rival_do_not_use_up_the_limits_of_a_sort_or_a_transaction():
+    async def count_twice(txn):
+        txn.set("audit", {})
+        return [await txn.query(ANN | {"user": {"$in": [7, nobody]}}).count() for nobody in (-1, -2)]
+
+    async with tickets_on(1) as view:
+        await view.set_many({f"file{number}": {"user": 7, "text": "x" * 20_000} for number in range(50)})
+        with replaced("SORT_WORK_MAX", 2**19):
+            assert await read(view, ANN, order_by="total") == ([7, 907, 607, 307], "user", 54)
+        with replaced("EXAMINED_BYTES_MAX", 1_500_000):
+            assert await view.transaction(count_twice) == [4, 4]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_ties_in_a_transaction_keep_the_order_of_the_planned_index():
+    async def first_three(txn):
+        found = [txn.query(ANN, order_by=order, limit=3) for order in ("fifth", "-fifth")]
+        return [[each.value["n"] async for each in matches] for matches in found]
+
+    async with tickets_on(1) as view:
+        await view.create_index("ordered", fields=["active", "fifth", "total"])
+        with replaced("EXAMINED_MAX", 400):
+            assert await view.transaction(first_three) == [[7, 907, 607], [307, 607, 907]]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_plan_that_only_skips_entries_is_compared_too():
+    async with tickets_on(1) as view:
+        await view.create_index("ordered", fields=["active", "total", "fifth"])
+        await view.set_many({f"more{number}": ticket(1) | {"total": number} for number in range(3 * RECORDS)})
+        numbers, index, examined = await read(view, ANN | {"fifth": 9}, order_by="total", limit=5)
+        assert (numbers, index, examined) == ([], "fifth", 0)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_sort_whose_index_begins_with_other_keys_still_fills_its_page():
+    async with tickets_on(1, page_examined_max=150, sort_examined_max=300) as view:
+        await view.set_many({f"more{number}": {"total": RECORDS + number} for number in range(RECORDS)})
+        explained = (
+            await view.namespace("0", require_separator=False).query({"fifth": 1}, order_by="-total", limit=5).explain()
+        )
+        assert (explained.indexes, explained.examined) == (("fifth",), 200)
+
+
+@pytest.mark.long
+@virtual_time
+async def test_narrow_reads_that_compete_are_not_foreseen_as_large():
+    async with tickets_on(3) as view:
+        await view.set_many({f"more{number}": {"active": True, "user": number % 100} for number in range(14_000)})
+        with patch.object(LargeReads, "add", side_effect=LargeReads.add, autospec=True) as became_large:
+            await asyncio.gather(*[view.query(ANN).aggregate({"sum": {"$sum": "n"}}) for _ in range(40)])
+        assert not became_large.called

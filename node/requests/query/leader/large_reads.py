@@ -82,6 +82,7 @@ class MeteredRead:
         "arrived_at",
         "began_at",
         "budget",
+        "is_foreseeable",
         "slices",
     )
 
@@ -97,6 +98,7 @@ class MeteredRead:
     ) -> None:
         self.budget = spec.budget
         self.slices = 0
+        self.is_foreseeable = True  # a forecast judges the plan, so not while a read looks for or takes another way
         self.began_at = spec.budget.began_at
         self.arrived_at = inf  # most reads never pause, and need not read the clock
         self._order = order
@@ -137,7 +139,7 @@ class MeteredRead:
             self._large_reads.undecided -= 1
 
     def _is_foreseen_as_large(self) -> bool:
-        if not self._large_reads.needs_forecasts():
+        if not (self.is_foreseeable and self._large_reads.needs_forecasts()):
             return False
         if self._forecast is None:
             view, groups, spec = self._read

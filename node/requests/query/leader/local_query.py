@@ -237,7 +237,9 @@ class LocalQueries:
 
             # 4. Read, through another index if the gateway allows that and it turns out to be cheaper.
             read_plan = partial(steps_of, times=viewed.times, until=until)
-            choice = WayChoice(read=read_plan, view=view, viewed=viewed, spec=spec) if has_several_ways(spec) else None
+            choice = None
+            if has_several_ways(spec):
+                choice = WayChoice(read=read_plan, view=view, viewed=viewed, spec=spec, metered=read)
             steps = read_plan(view, groups, spec) if choice is None else choice.run()
             try:
                 result = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)

@@ -7,7 +7,7 @@ The gateway chooses an index without statistics, and that fixes the order and th
 * It *follows* a rival that is too large to list. That needs a single value in both, whose entries are in key order.
 * For a sort, it reads the index of the first sort field until the page is full (indexed_sorts.py).
 
-A page begins with the plan, and compares the ways each time the number of rows that it has read has doubled. If another
+A page begins with the plan, and compares the ways each time the cost of what it has read has doubled. If another
 is far cheaper it starts over, so it costs a small multiple of its best way. A read that is certain to need many records
 compares before it begins. A comparison counts index entries in a sample of the groups, over which hashing spreads the
 keys. It goes only as far as the plan is costly. A wrong estimate costs time, and never changes an answer.
@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from ringhold.api.errors import InvalidRequest, Reason
 from ringhold.core.language.slicing import Sliced
 from ringhold.core.wire.merge import NodeMatches
-from ringhold.node.state.reading.shortcuts import Entries, ShortcutView, moved
+from ringhold.node.state.reading.shortcuts import SKIPPED_COST, Entries, ShortcutView, moved
 from ringhold.node.state.statemachine.query_spec import QuerySpec, RecordTest, Sorting, Source
 from ringhold.node.state.storage.engine import EngineView
 from ringhold.node.state.storage.keyspace import Bounds
@@ -34,6 +34,7 @@ from ringhold.node.state.storage.keyspace import Bounds
 from ..planning.criteria_planning import in_order_of_index
 from ..planning.field_bounds import WHOLE_RECORD
 from ..planning.sort_planning import sort_index_of
+from .large_reads import MeteredRead
 from .narrowing import narrowed
 from .readable_groups import ViewedGroups
 from .refinements import checked_for_gaps
@@ -90,12 +91,15 @@ def has_several_ways(spec: QuerySpec) -> bool:
 class WayChoice:
     """Runs one read of a query that `has_several_ways`. `view` is the one that it reads."""
 
-    def __init__(self, *, read: Read, view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
+    def __init__(
+        self, *, read: Read, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, metered: MeteredRead
+    ) -> None:
         assert spec.test.rivals is not None
         assert spec.test.filter is not None
         self._filter = spec.test.filter
         self._rivals = rivals = spec.test.rivals
         self._read = read
+        self._metered = metered
         self._engine_view = view
         self._viewed = viewed
         self._spec = spec
@@ -112,23 +116,30 @@ class WayChoice:
 
     def run(self) -> Sliced[Any]:
         """Return the result of `read`, and raise as that does."""
-        view = self.view
-        steps = self._read(view, self._groups, self._spec)
+        steps = self._read(self.view, self._groups, self._spec)
         compared_at = 0.0
         while True:
-            if view.rows >= compared_at:
+            if self._spent() >= compared_at:
+                self._metered.is_foreseeable = False
                 steps = (yield from self._start_better_way()) or steps
-                compared_at = inf if self._way.is_listed else max(2 * view.rows, FIRST_ROWS)
+                self._metered.is_foreseeable = self._way == PLANNED
+                compared_at = inf if self._way.is_listed else max(2 * self._spent(), FIRST_ROWS)
             try:
                 yield next(steps)
+                continue
             except StopIteration as end:
-                return end.value
+                is_short = self._way.sort_index is not None and end.value.read_until
+                if not (
+                    is_short and (yield from ends_within(self._planned_entries(), self._groups, self._sorted_max()))
+                ):
+                    return end.value
             except InvalidRequest as error:
                 if self._way.sort_index is None or error.reason != Reason.INDEX_NEEDED:
                     raise
-                self._may_use_order = False  # it has too many ties, or records without a value
-                steps = yield from self._start(PLANNED)
-                compared_at = 0
+            # The sort's index has too many ties or records without a value, or has left a page short.
+            self._may_use_order = False
+            steps = yield from self._start(PLANNED)
+            compared_at = 0
 
     def reported(self, found: NodeMatches) -> NodeMatches:
         """The answer with the rows of all ways that were tried, and the indexes of the one that has given it."""
@@ -146,6 +157,10 @@ class WayChoice:
             sort_work=found.sort_work if way.sort_index is None else 0,
             shortcuts=ranges,
         )
+
+    def _spent(self) -> float:
+        """The cost of all ways so far. It includes skipped entries, but not the few that each group reads ahead."""
+        return max(self.view.rows, SKIPPED_COST * self.view.entries - len(self._groups))
 
     def _start_better_way(self) -> Sliced[Sliced[Any] | None]:
         way = yield from self._best_way()
@@ -183,7 +198,7 @@ class WayChoice:
         scale = len(self._groups) / len(sample)
         counted_max = min(wanted, GAIN_MIN * LISTED_MAX * len(self._groups)) / scale
         if not self._may_use_order:
-            counted_max = min(counted_max, max(SAMPLE_MAX, 2 * GAIN_MIN * self.view.rows))
+            counted_max = min(counted_max, max(SAMPLE_MAX, 2 * GAIN_MIN * self._spent()))
         counted = min(FIRST_SAMPLE, counted_max)
         while True:
             has_ended = yield from ends_within(planned, sample, counted)
@@ -214,8 +229,8 @@ class WayChoice:
             return inf
         expected = page * (tested.examined + 1) / (tested.matched + 1)
         if result.sorting is None:
-            return max(expected, self.view.rows)
-        expected = max(expected, SORTED_PER_MATCH * page, TESTS_PER_SORTED * self.view.rows, COST_MIN)
+            return max(expected, self._spent())
+        expected = max(expected, SORTED_PER_MATCH * page, TESTS_PER_SORTED * self._spent(), COST_MIN)
         return min(expected, GAIN_MIN * self._sorted_max())
 
     def _sorted_max(self) -> float:
@@ -308,24 +323,15 @@ class WayChoice:
         if self._spec.result.count_only:  # an answer may leave out the later groups
             groups = groups[: max(1, int(LISTED_MAX / GAIN_MIN * len(sample) / (cost_of(rivals, sample) + 1)))]
         cost_max = min(LISTED_MAX, max(COST_MIN, cost_of(self._planned, sample) * len(groups) / len(sample)))
-        is_listed = (
-            (yield from ends_within(rivals, groups, cost_max))
-            and (yield from self._plan_costs_more(rivals, groups))
-            and (yield from self.view.list_records(rivals, groups))
-        )
-        if is_listed:
-            self._groups = groups
-        else:
+        if not (yield from ends_within(rivals, groups, cost_max)):
             self._sample = self._groups
-        return is_listed
-
-    def _plan_costs_more(self, rivals: Sequence[Entries], groups: Sequence[int]) -> Sliced[bool]:
-        """Makes sure of what the sample suggests for a sort, which fails if it examines too many records."""
-        if self._spec.result.sorting is None:
-            return True
-        cost = cost_of(rivals, groups)
-        has_ended_in_sample = yield from ends_within(self._planned, self._sample, cost)
-        return not has_ended_in_sample or not (yield from ends_within(self._planned, groups, cost))
+            return False
+        if not (yield from self.view.list_records(rivals, groups)):
+            self._found = []  # each further comparison would read the large records again
+            self._rows_before = self.view.rows
+            return False
+        self._groups = groups
+        return True
 
     # Sorts.
 
