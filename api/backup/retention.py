@@ -347,10 +347,16 @@ def remove_backups(destination: BackupDestination, backups: Iterable[ListedBacku
 
 
 def proven_ms(earlier: BackupManifest, later: BackupManifest) -> int:
-    """The running time between two backups. It is 0 for different clusters, whose log times can't be compared."""
+    """The running time between two backups. It is 0 for different clusters, whose log times can't be compared.
+
+    >>> earlier = BackupManifest("", None, 0, False, log_time_ms=9_000, downtime_ms=8_000)
+    >>> [proven_ms(earlier, BackupManifest("", None, 0, False, log_time_ms=9_500, downtime_ms=it)) for it in (8_400, 0)]
+    [100, 500]
+    """
     if not earlier.log_time_ms or not is_of_same_cluster(earlier, later):
         return 0
-    return max(0, later.log_time_ms - earlier.log_time_ms - (later.downtime_ms - earlier.downtime_ms))
+    downtime_ms = max(0, later.downtime_ms - earlier.downtime_ms)  # a backup by 0.12.0 names none
+    return max(0, later.log_time_ms - earlier.log_time_ms - downtime_ms)
 
 
 def believed_ms(earlier: BackupManifest, later: BackupManifest) -> int:
