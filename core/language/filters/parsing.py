@@ -4,6 +4,8 @@ A *small* filter, of up to 1 KiB, has faster paths.
 """
 
 import json
+import math
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
@@ -85,6 +87,8 @@ _EARLIEST = datetime.min.replace(tzinfo=UTC)
 _LATEST = datetime.max.replace(tzinfo=UTC)
 _LOWEST_USUAL = (datetime(1, 1, 3, tzinfo=UTC), Decimal("-1e400"))
 """The bounds by which collections, also those of 0.12.0, tell usual stored times and numbers from all other values."""
+_RANGE_WITH_HOLE = re.compile(r'\{"\$gt":(-?[0-9][0-9.E+-]*),"\$lt":(-?[0-9][0-9.E+-]*),"\$ne":(-?[0-9][0-9.E+-]*)\}')
+"""How they find the stored numbers that load as a float with other digits: between its neighbors, but not itself."""
 encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
@@ -118,6 +122,10 @@ class Filter:
     @cached_property
     def asks_for_stored_forms(self) -> bool:
         """Whether a collection looks for values that its model would not write. Such a filter means what it says."""
+        for found in _RANGE_WITH_HOLE.findall(self.text):
+            low, high, hole = map(float, found)
+            if (low, high) == (math.nextafter(hole, -math.inf), math.nextafter(hole, math.inf)):
+                return True
         return any(each.value in _LOWEST_USUAL for _, each in operands_in(self.root))
 
     @cached_property

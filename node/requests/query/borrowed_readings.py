@@ -71,6 +71,8 @@ class Borrower:
     def _with_open_fields(self, request: queries_pb2.AggregateRequest) -> Mapping[Path, set[Conversion]]:
         aggregation = request.aggregation
         check_sizes(len(aggregation.group_by), len(aggregation.measures))
+        if any(each.as_text for each in aggregation.measures):  # a model has decided how the fields are read
+            return {}
         if self.filter.asks_for_stored_forms or parse_filter(aggregation.refuse_if or "{}").asks_for_stored_forms:
             return {}
         found = defaultdict(set, {path: set(each) for path, each in self.open.items()})

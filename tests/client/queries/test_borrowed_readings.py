@@ -6,6 +6,7 @@ import re
 from contextlib import asynccontextmanager
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from typing import Any
 
 import pydantic
 import pytest
@@ -13,7 +14,7 @@ from model.cluster import ModelCluster, client_of, replaced
 from model.worlds import World
 from support.virtual_time import virtual_time
 
-from ringhold import Conflict, InvalidRequest, ModelMismatch, Set
+from ringhold import Codec, Conflict, InvalidRequest, ModelMismatch, Set
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.api.proto.ringhold.v1 import queries_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest
@@ -336,3 +337,24 @@ async def test_a_collection_still_finds_the_times_that_it_must_judge_itself():
             with pytest.raises(ModelMismatch, match="cheap"):
                 await keys_of(visits.query(LATE, allow_scan=True))
             await view.create_index("by_time", fields=["shop", "at:datetime:zone=UTC"])
+
+
+class Offer(pydantic.BaseModel):
+    price: Any
+    code: str = ""
+
+
+@virtual_time
+async def test_the_index_of_another_program_changes_no_result_of_a_model():
+    """An untyped field or a `str` holds text, even if that looks like a number."""
+    records = {"a": {"price": "5", "code": "9.50"}, "b": {"price": 5, "code": "19.90"}, "c": {"price": 7, "code": "1"}}
+    async with client_of() as client:
+        plain = await filled(client, "r/", "price:number", "code:number", records=records)
+        for offers in (client.collection(Offer, prefix="r/"), plain.with_codec(Codec.json(Offer))):
+            for wanted, keys in [(5, [b"b"]), ({"$ne": 5}, [b"a", b"c"]), ({"$lt": 1e22}, [b"b", b"c"])]:
+                query = offers.query({"price": wanted}, allow_scan=True)
+                assert (await keys_of(query), await query.count()) == (keys, len(keys))
+            assert (await offers.query(allow_scan=True).aggregate({"last": {"$max": "code"}}))["last"] == "9.50"
+            assert await offers.query({"price": 5}, allow_scan=True).delete() == 1
+            await plain.set_many(records)
+        assert await keys_of(plain.query({"price": {"$gt": 4, "$lt": 6, "$ne": 5.5}})) == [b"a", b"b"]

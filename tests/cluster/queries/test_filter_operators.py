@@ -1,4 +1,4 @@
-"""`$regex`, `$size` and `$type` in each interface and through a collection, on real nodes."""
+"""`$regex`, `$size`, `$type` and numbers in each interface and through a collection, on real nodes."""
 
 import json
 import re
@@ -64,6 +64,17 @@ def test_an_index_serves_an_anchored_pattern_in_each_interface(client, users, sh
         assert [each["key"] for each in json.load(sent)["records"]] == ["user/3"]
     run = runner_for([shared_three[0].grpc], monkeypatch, capsysbinary)
     assert run("query", json.dumps(wanted), "--prefix", "user/", "--count", "-o", "plain").out == b"1\n"
+
+
+def test_each_interface_reads_a_number_as_the_index_does(client, shared_three, monkeypatch, capsysbinary):
+    client.with_codec("json").set_many({"offer/1": {"price": "9.50"}, "offer/2": {"price": "19.90"}})
+    client.create_index("offers_by_price", prefix="offer/", fields=["price:number"])
+    wanted = json.dumps({"price": {"$gt": 10}})
+    with urlopen(f"http://{shared_three[0].http}/v1/query?{urlencode({'filter': wanted, 'prefix': 'offer/'})}") as sent:
+        assert [each["key"] for each in json.load(sent)["records"]] == ["offer/2"]
+    run = runner_for([shared_three[1].grpc], monkeypatch, capsysbinary)
+    assert run("query", wanted, "--prefix", "offer/", "--count", "-o", "plain").out == b"1\n"
+    client.drop_index("offers_by_price")
 
 
 @pytest.mark.parametrize("text", [r"^Jo\w+$", "(?i)^i", "(?i)İ", r"b\Z", r"\B\w", r"s\b", "(?i)^an", "b$"])
