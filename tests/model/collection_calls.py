@@ -314,8 +314,8 @@ class Trial:
             return
         try:
             found, expected = await call(self._spelled(wanted), keys)
-        except REFUSALS:
-            outcome = "raised"
+        except REFUSALS as error:
+            outcome = "refused by rule" if self._is_by_rule(error) else "raised"
             await self._store()
         else:
             outcome = "right" if found == expected else "wrong"
@@ -323,6 +323,9 @@ class Trial:
         if outcome == "wrong":
             what = f"seed {self.seed}: {call.__name__} {wanted} {self.asked} gives {found}, not {expected}"
             self.wrong.append(f"{what}\n{self.plan}\n{self.stored}")
+
+    def _is_by_rule(self, _error: Exception) -> bool:
+        return False
 
     def _spelled(self, wanted: dict[str, Any]) -> dict[str, Any]:
         return wanted

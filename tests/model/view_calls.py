@@ -19,12 +19,19 @@ class ViewTrial(Trial):
     """A field is named as it is stored, or as in Python. The indexes are the view's, or plain ones of the client."""
 
     KEY_TYPES = (bytes,)
+    has_plain_indexes = False
 
     def _opened(self) -> Any:
         return self.client.namespace(f"{self.seed}/").with_codec(Codec.json(self.model))
 
     def _calls_without_indexes(self) -> list[Any]:
         return [*super()._calls_without_indexes(), self.compare, self.in_transaction]
+
+    def _is_by_rule(self, error: Exception) -> bool:
+        """A view refuses `$exists` for a default, and a query that a plain index could answer wrongly."""
+        if isinstance(error, InvalidRequest):
+            return self.has_plain_indexes and error.reason == "INDEX_NEEDED"
+        return "the stored field or its value" in str(error)
 
     def _named(self, path: str) -> str:
         first, dot, rest = path.partition(".")
@@ -50,6 +57,7 @@ class ViewTrial(Trial):
         self.stored = {key: self.records.codec.encode(value) for key, value in self.objects.items()}
         await self._store()
         owner = self.dice.choice([self.records, self.records.with_codec("json")])
+        self.has_plain_indexes = owner is not self.records
         first, dot, rest = path.partition(".")
         group, stored = (model_fields(self.model)[each].stored_name for each in ("group", first))
         try:

@@ -170,8 +170,8 @@ class KeySpace(Generic[Decoded, Key]):
         """Like `whole_operation`, for a part of `transact`."""
         return self.whole_operation(operation)
 
-    def check_comparisons(self, comparisons: Sequence[Any], timeout: Duration | None) -> None:
-        """Raises if the nodes would judge one of the application's comparisons differently from its loaded value."""
+    def check_transaction(self, parts: Sequence[Any], timeout: Duration | None) -> None:
+        """Raises if the stored records show that the nodes would misread a comparison or an operation of `transact`."""
 
     def batch(self, whole: Sequence[Any], request_id: bytes | None, timeout: Duration | None) -> list[Any]:
         """Executes the results of `whole_operation`, and returns errors in place of results."""

@@ -31,6 +31,7 @@ from ..operations import EDIT_NAMES, Filter, OrderBy, merge_text
 from .indexes.definitions import ModelIndexField, is_number
 from .queries.aggregates import ModelAggregation, as_number
 from .queries.conditions import LOGICAL, decoded_filter, has_operators, limited_depth
+from .queries.selections import existence_error
 from .schema.descriptors import PATHS_CACHED_MAX, FieldDescriptor, descriptor_at, descriptor_of_stored
 from .schema.models import is_model, is_root_model, path_choices
 from .schema.objects import key_text
@@ -78,6 +79,33 @@ def _renamed(model: type, given: Any, base: Path) -> Any:
             parts.append({own_path(model, name, base): condition})
     renamed = {name: each for part in parts for name, each in part.items()}
     return renamed if len(renamed) == len(parts) else {"$and": parts}  # a field was given by both of its names
+
+
+def check_exists(model: type, given: Any, base: Path = ()) -> None:
+    """Refuses `$exists` where the client's filter asks for a stored field, and a collection's for a loaded value."""
+    if isinstance(given, list | tuple):
+        for each in given:
+            check_exists(model, each, base)
+    for name, inner in given.items() if isinstance(given, Mapping) else ():
+        if name in (*LOGICAL, "$elemMatch", "$not", "$all"):
+            check_exists(model, inner, base)
+        elif isinstance(name, str) and not name.startswith("$") and has_operators(inner):
+            check_exists(model, inner, (*base, *names_of(name)))
+        elif name == "$exists" and (field := field_at(model, base)) and _shows_if_missing(field, given):
+            raise field.error(
+                "has a default, so $exists could mean the stored field or its value: compare it with None or the "
+                'default. To select by what is stored, make this call on with_codec("json")'
+            )
+
+
+def _shows_if_missing(field: FieldDescriptor, operators: Mapping[str, Any]) -> bool:
+    if field.is_missing_if_none and not field.omits_none and existence_error([field], operators):
+        return True
+    last = len(field.steps) - 1  # the empty default of a parent has no fields
+    return any(
+        step.is_computed or (step.has_default and (at == last or step.default not in ({}, [])))
+        for at, step in enumerate(field.steps)
+    )
 
 
 def own_order(model: type, order_by: OrderBy | None) -> list[str]:
@@ -184,5 +212,6 @@ def _operand(model: type, edit: str, path: Any, given: Any) -> Any:
             return Decimal(given)
     if edit == "remove_where" and isinstance(path, str) and isinstance(given, str | Mapping):
         written = msgspec.json.Decoder(float_hook=Decimal).decode(given) if isinstance(given, str) else given
+        check_exists(model, written, names_of(path))
         return _renamed(model, written, names_of(path))
     return given

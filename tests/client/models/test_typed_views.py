@@ -166,24 +166,50 @@ async def test_a_filter_sees_defaults_under_either_name_and_within_a_prefix_or_a
     [("age", 7, '"age": "7"'), ("plan", "trial", '"age": 1'), ("isActive", False, '"is_active": false')],
 )
 @virtual_time
-async def test_an_index_without_the_models_defaults_serves_unless_it_would_miss_a_record(name, value, old):
+async def test_a_plain_index_misses_no_record_that_is_written_after_the_first_query(name, value, old):
     async with client_of(1) as client:
         users = view_of(client, User)
         await users.set("1", User(name="ann", age=7, isActive=False))
-        await client.set("v/2", f'{{"name": "bob", {old}}}')
         await client.create_index("it", prefix="v/", fields=[name, "name"])
         assert (await users.create_index("it", fields=[name, "name"])).fields == (name, "name")
         query = partial(users.query, {name: value}, order_by="name")
+        if name == "age":  # the index itself shows whether a number is stored as text
+            assert await users.transaction(lambda txn: keys_of(txn.query({name: value}))) == b"1"
+            explained = await query().explain()
+            assert (await keys_of(query()), explained.index, bool(explained.sorted_by)) == (b"1", "it", False)
+        else:
+            with pytest.raises(InvalidRequest, match="rebuild_index"):
+                await keys_of(query())
+        await client.set("v/2", f'{{"name": "bob", {old}}}')
         with pytest.raises(InvalidRequest, match="rebuild_index"):
             await keys_of(query())
         assert await keys_of(query(allow_scan=True)) == b"12"
-        await users.set("2", (await users.get("2")).value)
-        assert await users.transaction(lambda txn: keys_of(txn.query({name: value}))) == b"12"
-        explained = await query().explain()
-        assert (await keys_of(query()), explained.index, bool(explained.sorted_by)) == (b"12", "it", False)
         await users.rebuild_index("it", fields=[name, "name"])
         await client.set("v/3", f'{{"name": "cat", {old}}}')
         assert await keys_of(query()) == b"123"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_exists_is_refused_where_a_default_would_change_what_it_selects():
+    async with client_of(1) as client:
+        users = view_of(client, User)
+        await users.set("1", User(name="ann", hits={"a": 1}, address=Address(cityName="Ulm")))
+        await client.set("v/2", '{"name": "bob"}')
+        for condition in ({"$exists": True}, {"$not": {"$exists": False}}):
+            for wanted in (
+                {"plan": condition},
+                {"$or": [{"address": condition}]},
+                {"homes": {"$elemMatch": {"zip": condition}}},
+            ):
+                for call in (users.count, partial(users.delete_range, prefix="")):
+                    with pytest.raises(ModelMismatch, match="the stored field or its value"):
+                        await call(filter=wanted)
+            for name in ("hits.a", "address.cityName"):
+                assert await keys_of(users.scan(filter={name: condition})) == b"1"
+        assert await keys_of(users.scan(filter={"address": {"$exists": True, "$ne": None}})) == b"1"
+        assert await users.with_codec("json").count(filter={"plan": {"$exists": True}}) == 1
+        await users.create_index("by_name", fields=["name"], filter={"address": {"$exists": True}})
 
 
 class Visit(BaseModel):
@@ -204,11 +230,35 @@ async def test_plain_indexes_serve_the_queries_that_they_serve_without_a_model()
         for wanted, expected in (
             ({"guest": str(UUID(int=1))}, b"1"),
             ({"day": {"$gt": "2026-01-01"}}, b"2"),
-            ({"$or": [{"nights": 5}, {"state": "open"}]}, b"12"),
+            ({"$or": [{"nights": 2}, {"state": "paid"}]}, b"2"),
             ({"nights": {"$ne": None}}, b"12"),
         ):
             assert await keys_of(visits.query(wanted, order_by="nights")) == expected
         assert repr((await visits.aggregate({"it": {"$max": "nights"}}, allow_scan=True))["it"]) == "2"
+        await client.set(
+            "v/3", json.dumps({"guest": (guest := str(UUID(int=10)).upper()), "day": "2026-01-03", "nights": 3})
+        )
+        for operand in (guest, UUID(guest)):
+            with pytest.raises(InvalidRequest, match=r'fields=\["guest:uuid"\]'):
+                await keys_of(visits.query({"guest": operand}))
+        await visits.rebuild_index("guest", fields=["guest:uuid"])
+        assert await keys_of(visits.query({"guest": guest.lower()})) == b"3"
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_plain_index_serves_a_number_in_a_later_field_and_under_a_filter():
+    async with client_of(1) as client:
+        users = view_of(client, User)
+        await users.set_many({"{a}1": User(name="ann", age=7, plan="gold"), "{b}2": User(name="bob", age=7)})
+        await client.set("v/{c}3", '{"name": "cat", "age": "7"}')
+        await client.create_index("gold", prefix="v/", fields=["age"], filter={"plan": "gold"})
+        assert await keys_of(users.query({"age": 7, "plan": "gold"})) == b"{a}1"
+        await client.create_index("by_name", prefix="v/", fields=["name", "age"])
+        for name, key in (("bob", b"{b}2"), ("cat", b"{c}3")):
+            assert await keys_of(users.query({"name": name, "age": {"$gte": 7}})) == key
+        await client.create_index("by_age", prefix="v/", fields=["age"])
+        assert await keys_of(users.query({"age": 7}, hash_tag="b", consistency="stale")) == b"{b}2"
 
 
 @pytest.mark.long
@@ -276,6 +326,23 @@ async def test_operations_that_the_cluster_executes_alone_are_right_or_refused()
         assert (await client.get("v/stock")).value == b'{"left":0}'
         with pytest.raises(ModelMismatch, match="as with a default"):
             await wallets.transact().when(CompareField("old", "state", "==", "open")).then(Get("old")).commit()
+        for misspelled in (
+            wallets.transact().when(CompareField("1", "balanse", ">=", 20)),
+            wallets.transact().otherwise(Patch("1", add={"balanse": -20})),
+        ):
+            with pytest.raises(ModelMismatch, match="did you mean 'balance'"):
+                await misspelled.commit()
+
+        async def then_replace(keys, **options):
+            del client.get_many
+            records = await client.get_many(keys, **options)
+            await client.set("v/2", '{"balance": "3"}')
+            return records
+
+        await wallets.set("2", Wallet(Decimal(3)))
+        client.get_many = then_replace
+        with pytest.raises(ModelMismatch, match="as with a default"):
+            await wallets.transact().when(CompareField("2", "state", "==", "open")).then(Get("2")).commit()
         groups = (await wallets.aggregate({}, filter={"tags": "a"}, group_by="since", allow_scan=True)).groups
         assert [each.key for each in groups] == ["2026-01-31"]
 

@@ -3,23 +3,22 @@
 If the kind is a model, the view runs the code of collections, after view_notation.py has rewritten its arguments.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
 from dataclasses import fields as dataclass_fields
 from functools import cached_property, partial
 from itertools import groupby
-from types import NoneType
+from types import MappingProxyType, NoneType
 from typing import TYPE_CHECKING, Any, Literal, Self, get_origin
-from uuid import UUID
 
 import msgspec
 from typing_extensions import is_typeddict
 
-from ringhold.api.errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
-from ringhold.core.language.arguments import Duration, Text
+from ringhold.api.errors import AccessDenied, Conflict, InvalidRequest, Reason, RingholdError, format_key
+from ringhold.core.language.arguments import Duration
 from ringhold.core.language.documents.relations import field_relates
-from ringhold.core.language.subclasses import Exact
 from ringhold.core.language.values.paths import names_of
 
 from ..._async.iterators import AsyncMatches
@@ -45,13 +44,12 @@ from ...operations import (
     relation_of,
 )
 from ...results import Match, Record, ValueCount
-from ..indexes.definitions import is_number
 from ..options import check_options
 from ..queries.continued_filters import ContinuedFilter
-from ..queries.filters import stored_filter, text_of
+from ..queries.filters import stored_filter
 from ..queries.operands import meant_by, stored_operand
-from ..queries.selections import ModelFilter, PlannedSelection, indexed_fields
-from ..schema.descriptors import ABSENT, PRESENT, FieldDescriptor, Written, descriptor_of
+from ..queries.selections import LOAD_ERRORS, ModelFilter, PlannedSelection, indexed_fields
+from ..schema.descriptors import FieldDescriptor, descriptor_at, descriptor_of
 from ..schema.keys import KeyType
 from ..schema.loading import load_model
 from ..schema.models import alternatives, annotation_parts, check_is_object, is_model, model_fields, parsed
@@ -61,6 +59,7 @@ from ..schema.shards import CollectionKeys
 from ..unknown_fields import GivenObject
 from ..view_notation import (
     ViewAggregation,
+    check_exists,
     field_at,
     index_field,
     merge_members,
@@ -72,6 +71,7 @@ from ..writes.patches import ModelPatch
 from ..writes.writer import ModelWriter
 from .collection_indexes import AsyncCollectionIndexes
 from .collection_matches import count_tested, count_values, delete_selected, keep_matches, records_of, selected_entries
+from .collection_queries import stored_query
 from .model_spaces import CONDITIONS, AsyncModelSpace, ttl_options
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         self.keys = ViewKeys(model=model, prefix=prefix, key_type=KeyType(bytes))
 
     @cached_property
-    def indexes(self) -> AsyncCollectionIndexes:  # type: ignore[override]
+    def indexes(self) -> "AsyncViewIndexes":  # type: ignore[override]
         return AsyncViewIndexes(client=self.client, keys=self.keys, index_prefix="")
 
     @cached_property
@@ -150,18 +150,23 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         check_is_object(self.keys.model)
         return self.keys.model
 
-    def _within(self, prefix: Text) -> Self:
-        """The same space, with queries that select only the keys under a further prefix."""
-        if (whole := self.whole_prefix(prefix)) == self.prefix:
+    def _within(self, options: Options) -> Self:
+        """The same space for one call, whose queries select only the keys under its further `prefix`."""
+        whole = self.whole_prefix(options.get("prefix", b""))
+        routing = {name: options[name] for name in ("hash_tag", "consistency") if options.get(name) is not None}
+        if whole == self.prefix and not routing:
             return self
         space = copy(self)
         vars(space).pop("indexes", None)
         space.keys = copy(self.keys)
         space.keys.indexed_prefix = whole
+        space.indexes.routing = routing
         return space
 
     def _own(self, filter: Filter | None) -> Any:
-        return None if filter is None else own_filter(self.model, filter)
+        if filter is not None:
+            check_exists(self.model, filter := own_filter(self.model, filter))
+        return filter
 
     def filter_of(self, given: Filter | None) -> ModelFilter:
         return super().filter_of(self._own(given))
@@ -187,7 +192,7 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         best, plain = (
             texts and [index_field(self.model, each, with_old_records=flag) for each in texts] for flag in (True, False)
         )
-        stored = stored_filter(self.model, self._own(filter)) if filter else filter
+        stored = stored_filter(self.model, own_filter(self.model, filter)) if filter else filter
         return [(best, stored), (plain, stored), *([(plain, filter)] if filter else [])]
 
     def range_to_delete(self, options: Options, dry_run: bool) -> dict[str, Any]:
@@ -199,8 +204,7 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
     # Queries
 
     def query(self, filter: Filter | None, options: Options) -> AsyncQuery[Record[Model]]:
-        given = dict(options)
-        space = self._within(given.pop("prefix"))
+        space, given = self._within(options), {name: each for name, each in options.items() if name != "prefix"}
         check_options(given, QueryOptions.__optional_keys__)
         refuse_projection(self.keys.model, given)
         return AsyncModelSpace.query(space, self._own(filter), self._with_own_order(given))
@@ -211,16 +215,16 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         )
 
     def transaction_selection(self, filter: Filter | None, options: Options) -> TransactionSelection:
-        space, rest = self._within(options["prefix"]), {**self._with_own_order(options), "prefix": b""}
+        space, rest = self._within(options), {**self._with_own_order(options), "prefix": b""}
         return AsyncModelSpace.transaction_selection(space, self._own(filter), rest)
 
     async def aggregate(self, measures: "Measures", options: Options) -> "Aggregate":
         check_options(options, AggregateOptions.__optional_keys__)
-        space = self._within(options.get("prefix", b""))
+        space = self._within(options)
         return await space.aggregate_objects(measures, self._own(options.get("filter")), options)
 
     async def patch_matches(self, filter: Filter, changes: Any, options: Any) -> int:
-        space = self._within(options.get("prefix", b""))
+        space = self._within(options)
         return await space.patch_objects(self._own(filter), changes, {**options, "prefix": b""})
 
     # Lookups. The index selects by its own entries, and only the filter is about the objects.
@@ -334,11 +338,10 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
 
     def _is_foreign(self, operation: Patch | CompareField) -> bool:
         """Whether an operation names only fields that the model ignores, so that it can't change an object."""
-        if isinstance(operation, CompareField):
-            return not self._has_field(names_of(relation_of(operation).field)[0])
-        edited = [names_of(path)[0] for name in EDIT_NAMES for path in getattr(operation, name) or ()]
-        names = [*merge_members(operation.merge), *edited]
-        return bool(names) and not any(map(self._has_field, names)) and ignores_unknown_fields(self.model)
+        names = first_names(operation)
+        if not names or any(map(self._has_field, names)):
+            return False
+        return isinstance(operation, CompareField) or ignores_unknown_fields(self.model)
 
     def _has_field(self, name: str) -> bool:
         return field_at(self.model, (name,)) is not None
@@ -378,69 +381,89 @@ class AsyncModelViewSpace(AsyncTypedSpace[Model], AsyncModelSpace[Model, bytes])
         field.check_is_stored()
         return field
 
-    async def check_comparisons(self, comparisons: Sequence[Any], timeout: Duration | None) -> None:
-        """Reads the records whose compared field the nodes may misread, and raises if they do."""
-        doubtful = []
-        for each in comparisons:
-            if isinstance(each, CompareField) and not self._is_foreign(each):
+    async def check_transaction(self, parts: Sequence[Any], timeout: Duration | None) -> None:
+        """Reads the records whose compared field the nodes may misread, and those that are taken for other records."""
+        doubtful, foreign = [], []
+        for each in parts:
+            if isinstance(each, Patch | CompareField) and self._is_foreign(each):
+                foreign.append(each)
+            elif isinstance(each, CompareField):
                 field, operand = self._compared_field(each), each.operand
                 condition = {"$nin": [operand, None]} if each.operator == "!=" else {RELATIONS[each.operator]: operand}
                 wanted = ModelFilter(model=self.model, given={field.path: condition})
                 if not wanted.is_plain or operand is None or has_substitutes(field):
                     doubtful.append((self._whole_comparison(each), field, wanted))
         keys = [comparison.key for comparison, _, _ in doubtful]
+        if foreign:
+            await self._check_are_foreign(foreign, timeout)
         records = await self.client.get_many(keys, timeout=timeout) if keys else []
         for (comparison, field, wanted), record in zip(doubtful, records, strict=True):
             if record is not None and wanted.matches(record) != holds_on_nodes(comparison, record.value):
                 problem = f"is not stored in {format_key(record.key)} as the model shows it, as with a default"
                 raise field.error(f"{problem}, so the nodes would misjudge the comparison: use transaction()")
 
+    async def _check_are_foreign(self, parts: Sequence[Patch | CompareField], timeout: Duration | None) -> None:
+        """Refuses an unknown field for a record that loads, and has only the fields of the model."""
+        records = []
+        with suppress(AccessDenied):  # a patch needs no permission to read
+            records = await self.client.get_many([self.key(each.key) for each in parts], timeout=timeout)
+        for part, record in zip(parts, records, strict=False):
+            if record is not None and self._is_own(record.value):
+                descriptor_at(self.model, (first_names(part)[0],))  # raises, with the nearest name
+
+    def _is_own(self, stored: bytes) -> bool:
+        try:
+            load_model(self.model, stored)
+        except LOAD_ERRORS:
+            return False
+        return isinstance(members := parsed(stored), dict) and bool(members) and all(map(self._has_field, members))
+
 
 class AsyncViewIndexes(AsyncCollectionIndexes):
-    """Also uses an index that reads a field only as it is written, as those of the client and of 0.12.0 do.
+    """Also uses an index that lacks the conversion of a field, as those of the client and of 0.12.0 do.
 
-    Such an index misses a record that has the field as its default, under another name, or as the text of a number. So
-    it serves only after a scan has found no such record, which each client does once.
+    It serves a number unless it has text in that field, which the model might read as the number. That takes another
+    lookup for each call. It serves a date or a UUID only if the filter gives the text that the model writes.
     """
+
+    routing: Options = MappingProxyType({})
+    """The `hash_tag` and the `consistency` of the call, so that the other lookup needs no further partition."""
 
     async def _served(
         self, selection: PlannedSelection, listed: Sequence[DeclaredIndex], timeout: Duration | None
     ) -> PlannedSelection:
         chosen = await super()._served(selection, listed, timeout)
-        model = self._keys.model
-        serving = [each for each in listed if each.id in chosen.assumed_indexes]
-        misses = dict(each for index in serving for each in missed_records(model, index))
-        paths = [each for each in misses if chosen.differs_as_written(each)]
-        as_written = [each for each in paths if not (misses[each] and await self._has_any(misses[each], timeout))]
+        as_written: list[str] = []
+        for index in (each for each in listed if each.id in chosen.assumed_indexes):
+            fields = indexed_fields(self._keys.model, index)
+            for at, (field, read) in enumerate(zip(fields, definition_of(index).fields, strict=True)):
+                if not field or read.conversion or field.path in as_written or not chosen.differs_as_written(field):
+                    continue
+                if not field.has_number_strings or await self._finds_none(
+                    chosen.with_text_in(index, at, as_written), timeout
+                ):
+                    as_written.append(field.path)
         return chosen.translated_for(msgspec.structs.replace(chosen.index_use, as_written=as_written or ()))
 
-    async def _has_any(self, filters: list[Written], timeout: Duration | None) -> bool:
-        prefix, history = self._keys.indexed_prefix, self._sender.check_history
-        wanted = CheckedFilter(text_of({"$or": filters}))
-        if (subject := ("as written", prefix, wanted)) not in history.passed:
-            with running(None):  # the scan is no part of a transaction
-                if await self._client.scan(prefix=prefix, filter=wanted, keys_only=True, timeout=timeout).exists():
-                    return True
-            history.note_passed(subject)
-        return False
+    async def _finds_none(self, wanted: str, timeout: Duration | None) -> bool:
+        """Whether an index shows that no record matches."""
+        prefix = self._keys.indexed_prefix
+        try:
+            with running(None):  # the lookup is no part of a transaction
+                query = stored_query(self._client, filter=wanted, prefix=prefix, timeout=timeout, **self.routing)
+                return not await query.exists()
+        except RingholdError as error:
+            if error.reason not in (Reason.INDEX_NEEDED, Reason.INDEX_NOT_READY):
+                raise
+            return False
 
 
-def missed_records(model: type, index: DeclaredIndex) -> Iterator[tuple[str, list[Written]]]:
-    """The fields that an index has only as they are written, each with filters for the records that it misses."""
-    for field, read in zip(indexed_fields(model, index), definition_of(index).fields, strict=True):
-        if field is None:
-            continue
-        filters: list[Written] = []
-        for depth, step in enumerate(() if read.has_substitutes else field.steps):
-            parent = "".join(f"{each.names[0]}." for each in field.steps[:depth])
-            filters += [{parent + name: PRESENT} for name in step.names[1:]]
-            if step.has_default:
-                filters.append({parent + step.names[0]: ABSENT, **({parent[:-1]: {"$ne": None}} if parent else {})})
-        if read.conversion is None and field.has_number_strings and all(map(is_number, field.kinds)):
-            filters.append({field.stored: {"$gte": ""}})
-        is_text = read.conversion is None and field.kinds in ([UUID], [Exact.date])  # the model writes one spelling
-        if filters or is_text:
-            yield field.path, filters
+def first_names(operation: Patch | CompareField) -> list[str]:
+    """The top-level fields that an operation names."""
+    if isinstance(operation, CompareField):
+        return [names_of(relation_of(operation).field)[0]]
+    edited = [names_of(path)[0] for name in EDIT_NAMES for path in getattr(operation, name) or ()]
+    return [*merge_members(operation.merge), *edited]
 
 
 def options_of(patch: Patch) -> dict[str, Any]:

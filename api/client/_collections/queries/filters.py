@@ -146,7 +146,7 @@ class Translation:
     array: FieldDescriptor | None = None
     is_negated: bool = False
     is_as_written: bool = False
-    """Whether it may disregard what the model only reads: defaults, earlier names and other spellings."""
+    """Whether operands stay as they are given, without conversions, if that is how the model writes them."""
 
     def of_filter(self, given: Any) -> Any:
         if not isinstance(given, Mapping):
@@ -174,8 +174,6 @@ class Translation:
 
     def _steps_to(self, field: FieldDescriptor) -> list[Step]:
         """The steps of a field, with its default as an index has it. That may lie in the default of a parent."""
-        if self.is_as_written:
-            return [replace(each, names=each.names[:1], default=Default.NONE) for each in field.steps]
         return [
             replace(it, default=as_declared(it.default, field.kinds)) if it.has_default else it for it in field.steps
         ]
@@ -201,7 +199,8 @@ class Translation:
             return stored
         if isinstance(meant, int | float) and math.isfinite(meant) and Decimal not in field.classes:
             return meant
-        return str(meant) if field.kinds in ([UUID], [Exact.date]) and type(meant) is field.kinds[0] else stored
+        is_text = field.kinds in ([UUID], [Exact.date]) and type(meant) is field.kinds[0]
+        return given if is_text and given == str(meant) else stored
 
     def _argument(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         if name in BOUNDS or name in ("$eq", "$ne", "$prefix"):

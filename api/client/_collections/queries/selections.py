@@ -24,7 +24,7 @@ from ringhold.core.language.filters.parsing import ConditionParser, parse_filter
 from ringhold.core.language.filters.python_patterns import without_dialects
 from ringhold.core.language.indexes.index_definitions import FIELDS_MAX, unused_name, without_sign
 from ringhold.core.language.indexes.sort_orders import SCANS_AFTER_INDEX
-from ringhold.core.language.subclasses import is_day
+from ringhold.core.language.subclasses import Exact, is_day
 
 from ..._core.declared_indexes import DeclaredIndex, definition_of, is_understood
 from ..._core.model_mismatch import ModelMismatch
@@ -463,7 +463,7 @@ class IndexUse(msgspec.Struct, array_like=True, frozen=True):
     certain: Sequence[str] = ()
     """See `certain_paths`."""
     as_written: Sequence[str] = ()
-    """The fields that a view's indexes have only as the model writes them, without defaults and other spellings."""
+    """The fields that a view's indexes have without their conversions, and so only as the model spells them."""
 
 
 class PlannedSelection:
@@ -616,10 +616,22 @@ class PlannedSelection:
     def may_use_index(self) -> bool:
         return bool(self.index_use.indexes) or self.index_use.adds_shard_key
 
-    def differs_as_written(self, path: str) -> bool:
-        """Whether the conditions on a field select other records if only what the model writes counts."""
-        usual, as_written = (for_indexes(self._model, self._given, [path], each) for each in ([], [path]))
+    def differs_as_written(self, field: FieldDescriptor) -> bool:
+        """Whether the conditions on a field select other records if only the model's spelling counts."""
+        if not (field.has_number_strings or field.kinds in ([UUID], [Exact.date])):
+            return False
+        usual, as_written = (for_indexes(self._model, self._given, [field.path], each) for each in ([], [field.path]))
         return usual != as_written
+
+    def with_text_in(self, index: DeclaredIndex, position: int, as_written: Collection[str]) -> str:
+        """A filter for that index, which selects at least the matches that have text in one of its fields."""
+        *earlier, field = indexed_fields(self._model, index)[: position + 1]
+        assert field is not None
+        parts = [for_indexes(self._model, self._given, [each.path for each in earlier if each], as_written)]
+        if index.filter and PartialFilters(self._model, [index.filter]).required_by(self._given):
+            parts.append(dict(decoded_filter(index.filter)))
+        texts = Translation(self._model).of_steps((), field.steps, {"$gte": ""})
+        return CheckedFilter(text_of(all_of([*parts, texts])))
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
@@ -678,10 +690,16 @@ class PlannedSelection:
         name = "_".join(["by", *(re.sub(r"\W+", "_", without_sign(each)) for each in fields)])
         name = unused_name(name, {each.name for each in getattr(model, "__indexes__", ())})
         if self._keys.is_of_view:
-            arguments = f"{json.dumps(name)}, fields={json.dumps(fields)}"
+            arguments = f"{json.dumps(name)}, fields={json.dumps([_with_conversion(model, it) for it in fields])}"
             return f"On the view, call create_index({arguments}), or rebuild_index() with these fields if one exists."
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
+
+
+def _with_conversion(model: type, text: str) -> str:
+    """A field of a view's index, with the conversion for a date or a UUID, which `create_index` does not add."""
+    kinds = [] if ":" in text else descriptor_of(model, without_sign(text)).kinds
+    return f"{text}:uuid" if kinds == [UUID] else f"{text}:date" if kinds == [Exact.date] else text
 
 
 def for_indexes(
