@@ -8,10 +8,10 @@ from uuid import UUID, uuid4
 import msgspec
 import pytest
 from model.cluster import client_of
-from pydantic import BaseModel, model_validator
+from pydantic import BaseModel, field_serializer, field_validator, model_validator
 from support.virtual_time import virtual_time
 
-from ringhold import Codec
+from ringhold import Codec, ModelMismatch
 
 TICKS = count()
 
@@ -68,3 +68,54 @@ async def test_every_write_stores_what_a_validator_fills_in_once(model):
             assert closed.closed_at is not None
             assert len(closed.log) == 1
             assert await tickets.update("1", close) == closed
+
+
+@virtual_time
+async def test_a_generated_value_does_not_replace_one_that_was_given():
+    class Session(BaseModel):
+        token: str | None
+        _fill = field_validator("token")(lambda token: token or str(uuid4()))
+        _hide = field_serializer("token")(lambda token: None if token == "mine" else token)
+
+    async with client_of() as client:
+        for sessions in client.collection(Session, prefix="s/"), client.with_codec(Codec.json(Session)):
+            with pytest.raises(ModelMismatch, match="its serializer drops a part of it"):
+                await sessions.set("1", Session(token="mine"))
+
+
+@virtual_time
+async def test_a_view_stores_a_time_that_two_loads_in_a_row_agree_on():
+    @dataclass
+    class Ticket:
+        is_closed: bool = False
+        closed_on: int | None = None
+
+        def __post_init__(self):
+            if self.is_closed and self.closed_on is None:
+                self.closed_on = today
+
+    async with client_of() as client:
+        tickets, ticket, today = client.with_codec(Codec.json(Ticket)), Ticket(), 1
+        ticket.is_closed = True
+        await tickets.set("1", ticket)
+        today = 2
+        assert (await tickets.get("1")).value.closed_on == 1
+
+
+@virtual_time
+async def test_a_value_that_each_load_generates_is_not_taken_for_one_that_is_generated_once():
+    @dataclass
+    class Visit:
+        at: int | None = None
+
+        def __post_init__(self):
+            self.at = next(TICKS)
+
+    async with client_of() as client:
+        view = client.with_codec(Codec.json(Visit))
+        for visits in view, client.collection(Visit, prefix="v/"):
+            with pytest.raises(ModelMismatch, match="a new value at each read"):
+                await visits.set("1", Visit())
+        lenient, visit = client.with_codec(Codec.json(Visit, on_loss="allow")), Visit()
+        await lenient.set("1", visit)
+        assert (await client.with_codec("json").get("1")).value == {"at": visit.at}

@@ -17,7 +17,7 @@ from ..schema.annotations import explained
 from ..schema.exact_decimals import reading_exact_decimals
 from ..schema.loading import load_model
 from ..schema.models import annotation_parts, is_model, mismatch
-from ..schema.objects import Path, converted_by_msgspec, differences, is_same
+from ..schema.objects import Path, converted_by_msgspec, differences
 from ..schema.pydantic_versions import check_pydantic_version
 from ..unknown_fields import LOADING_ERRORS, GivenObject, LoadedRecord
 from .writer import ModelWriter, OnLoss, limited_value_depth
@@ -81,8 +81,10 @@ class CodecWriter(ModelWriter):
             if not is_model(type(value)):  # no model converts it, as it would a dictionary that stands for an object
                 with suppress(TypeError, ValueError):  # the differences remain, and say more
                     differing = list(differences(converted_by_msgspec(value, self.model), loaded))
-            self._check_losses(loaded, text, rewritten := write(loaded), differing, validated, over)
-            if not is_same(loaded, self.load(text)):  # a validator fills in a value, such as the current time
+            unstable = self._check_losses(loaded, text, rewritten := write(loaded), differing, validated, over)
+            # A validator may fill in a value once. Two loads do not show that if it is the current day or second.
+            filled = [*(each for each in differing if each.meant is None), *differences(loaded, self.load(text))]
+            if any(each.path not in unstable for each in filled):
                 return rewritten
         return text
 

@@ -142,10 +142,11 @@ class ModelWriter:
         differing: list[ObjectDifference],
         validated: Collection[Path],
         over: LoadedRecord | None,
-    ) -> None:
+    ) -> list[Path]:
         """A difference is harmless if validation in Python makes it too. Any other is a loss.
 
         Only a loss that the model explains can be allowed. The JSON `as_given` was `loaded`, and then `rewritten`.
+        Returns the fields that the model sets anew at each load.
         """
         unstable = self._unstable_fields(loaded, rewritten)
         by_path = {each.path: each for each in differing}
@@ -158,13 +159,16 @@ class ModelWriter:
         if unexplained:
             # A validator that fills in a time or an ID gives Python another one, but keeps the one that is stored.
             generated = {each.path for each in differences(loaded, self.load(as_given))}
-            unexplained = [each for each in unexplained if each.path not in generated]
+            # A value that Python has left as it was given is the application's own, so replacing it is a loss.
+            own = {it.path for it in unexplained if it.path in by_path and is_same(by_path[it.path].meant, it.meant)}
+            unexplained = [each for each in unexplained if each.path in own or each.path not in generated]
         for each in unexplained:
             losses[each.path] = self._reason_or_error(loaded, each)
         if losses and not self.allows_loss:
             path, reason = next(iter(losses.items()))
             advice = 'If that is intended, pass on_loss="allow"'
             raise unfit(self.model, dotted(path), f"it would not be read back as it is, because {reason}. {advice}")
+        return unstable
 
     def _written(self, value: Any, write: Callable[[Any], bytes]) -> bytes:
         try:
