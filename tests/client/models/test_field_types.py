@@ -10,6 +10,7 @@ from decimal import Decimal
 from fractions import Fraction
 from ipaddress import IPv4Address
 from typing import Annotated, Any, Final, Literal, NamedTuple, NewType, Self, TypedDict, TypeVar
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
@@ -180,6 +181,7 @@ INNER = {"filter": {"it.v": 9}}
         (MSGSPEC, Pair, [*map(Pair, DECIMALS)], INNER, "is a named tuple.* by its position, 0"),
         (MSGSPEC, AttrsBox, [*map(AttrsBox, DECIMALS)], INNER, "is an attrs class"),
         (MSGSPEC, Box[int], [Box(9), Box(10)], {"filter": {"it.w": 9}}, "has no field 'w'; it has v"),
+        (PYDANTIC, pydantic.Json, ["9", "10"], {"filter": {"it": 9}}, r"bare Json.* declare Json\[Any\]"),
         (MSGSPEC, complex, [9j, 10j], SORT, "type complex can't be encoded"),
         (MSGSPEC, range, [range(9), range(10)], SORT, "type range can't be encoded"),
     ],
@@ -199,6 +201,9 @@ async def test_a_refusal_gives_its_reason(library, annotation, values, query, re
         (pydantic.JsonValue | None, [{"v": "ab"}, "b"], {"it.v": {"$prefix": "a"}}),
         (Defaulted, DECIMALS, {"it": Decimal(9)}),
         (Box[int], [Box(9), Box(10)], {"it": Box(9)}),
+        (pydantic.Json[Any], ["9", "10"], {"it": 9}),
+        (ZoneInfo, ["UTC", "Asia/Tokyo"], {"it": ZoneInfo("UTC")}),
+        (ZoneInfo | None, ["UTC", "Asia/Tokyo"], {"it": {"$ne": "Asia/Tokyo"}}),
         (Pair, [Pair(Decimal(9), "a"), Pair(Decimal(9), "b")], {"it.1": "a"}),
     ],
 )

@@ -179,6 +179,8 @@ def _parsed(field: FieldDescriptor, value: Any) -> Any:
         try:
             return loaded_as(kind, value, field.within)
         except TypeError, ValueError:
+            if kind.__name__ == "Json" and kind.__module__.startswith("pydantic."):
+                raise field.error("is a bare Json, which takes JSON text: to give values, declare Json[Any]") from None
             remedy = ": compare its fields" if has_many_forms(kind) else ""
             raise field.error(f"has the type {kind.__name__}, so it can't be {value!r}{remedy}") from None
     conversions = set(map(conversion_of, field.kinds))

@@ -12,6 +12,7 @@ from functools import lru_cache
 from types import EllipsisType, GenericAlias, NoneType
 from typing import Any, Literal, get_origin
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import msgspec
 
@@ -204,7 +205,8 @@ def json_form(value: object, within: Any) -> Any:
     """What is written for a value in a field without a serializer, `within` a pydantic model or None."""
     if within is None:
         return msgspec.to_builtins(value, enc_hook=encoded_by_hook)
-    return adapter_of_kind(within, Any).dump_python([value], mode="json", warnings=False)[0]
+    kind = ZoneInfo if isinstance(value, ZoneInfo) else Any  # pydantic writes it only where it is declared
+    return adapter_of_kind(within, kind).dump_python([value], mode="json", warnings=False)[0]
 
 
 def loaded_as(kind: type, value: object, within: Any) -> Any:
