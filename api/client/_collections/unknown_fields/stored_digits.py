@@ -23,13 +23,18 @@ def numbers_in(root: WrittenPart) -> Iterator[WrittenPart]:
         yield from (each for each in container.parts.values() if isinstance(each.value, ROUNDED_TYPES))
 
 
+def has_respelled_number(old: WrittenPart) -> bool:
+    if old.is_stored_as_written:
+        return False
+    return isinstance(old.value, ROUNDED_TYPES) or any(map(has_respelled_number, old.parts.values()))
+
+
 def loaded_numbers(old: WrittenPart, handed_out: HandedOut) -> dict[int, LoadedNumber]:
     """The numbers and times of a record by the `id` of their objects. Empty if all are stored as they are written."""
-    numbers = [] if old.is_stored_as_written else list(numbers_in(old))
-    if all(each.is_stored_as_written for each in numbers):
+    if not has_respelled_number(old):
         return {}
     found = defaultdict(list)
-    for part in numbers:
+    for part in numbers_in(old):
         for value in (part.value, *handed_out.numbers_of(part)):
             found[id(value)].append(LoadedNumber(value, part))
     # A validator may return one object for several stored values.
