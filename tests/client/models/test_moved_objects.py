@@ -120,6 +120,19 @@ async def test_a_copy_in_another_record_is_refused_only_if_unknown_fields_would_
 
 
 @virtual_time
+async def test_a_queue_of_jobs_with_ids_deletes_one_and_creates_the_next():
+    async def advance(txn):
+        job = (await txn.get("1")).value
+        txn.delete("1")
+        txn.set("2", replace(job, id=2))
+
+    async with client_of() as client:
+        await client.set("job/1", json.dumps(LOG))
+        await client.collection(File, prefix="job/").transaction(advance)
+        assert [each.key async for each in client.scan(prefix="job/")] == [b"job/2"]
+
+
+@virtual_time
 async def test_records_that_are_deleted_first_are_replaced():
     def replace_both(a, b, c):
         return [("a", None), ("b", None), ("a", a), ("b", Ticket([File("log", 1)]))]

@@ -32,7 +32,7 @@ class Problem(Enum):
     MOVED = (
         "the record {key} would lose an object with fields that the model lacks ({names}), and another record would "
         "get one that may be a copy of it. To keep these fields, set() the very object that the transaction gave you. "
-        'To drop them, give the two objects different values of `id`, use two transactions, or pass on_loss="allow"'
+        'To drop them, give the two objects different values of `id`, or write the new one with on_loss="allow"'
     )
     ROUNDED = (
         "the record {key} has a number or a time with more digits than Python reads, and the new value has an equal "
