@@ -9,7 +9,7 @@ too few. The result is replicated state, and must not change without a new featu
 """
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from ringhold.core.language.documents.json_texts import begins_like_object
 from ringhold.core.language.indexes.conversions import Conversion
@@ -20,12 +20,14 @@ from .index_gaps import SEARCHED_BYTES_MAX
 # As in index_gaps.py, these search the reversed text, and capture the name of a member from its value. No match crosses
 # a zero byte, which separates the records. So replicas get the same result, however they divide a command into batches.
 _NAME = rb'(?=\s*+:\s*+"([^"\0]*+"\\?))'
-_OF_ANY_FIELD = re.compile(rb"\[" + _NAME), re.compile(rb"NaN" + _NAME)
-_OF_NUMBER_FIELD = (
-    re.compile(rb'NaN *+"' + _NAME),
-    re.compile(rb'nan *+"' + _NAME),
-    re.compile(rb'00u\\(?<=[246]00u\\)[^"\0]*+(?:"' + _NAME + rb")?"),  # the escape of a letter of NaN, or of a space
-)
+# Each pattern comes with bytes that its matches contain, because looking for those is many times faster.
+_OF_ANY_FIELD = {b"[": re.compile(rb"\[" + _NAME), b"NaN": re.compile(rb"NaN" + _NAME)}
+_OF_NUMBER_FIELD = {
+    b"NaN": re.compile(rb'NaN *+"' + _NAME),
+    b"nan": re.compile(rb'nan *+"' + _NAME),
+    # The escape of a letter of NaN, or of a space.
+    b"\\u00": re.compile(rb'00u\\(?<=[246]00u\\)[^"\0]*+(?:"' + _NAME + rb")?"),
+}
 _UNUSUAL_DEFAULT = re.compile(r"\[|\\|\b(?:NaN|nan)\b", re.ASCII)  # which other letters exist depends on the Python
 
 
@@ -72,17 +74,18 @@ class ScalarSearch:
         objects = list(filter(begins_like_object, values))
         if objects and max(map(len, objects)) > SEARCHED_BYTES_MAX:
             return set(self._names)
-        backwards = b"\0".join(objects)[::-1]
-        ended = _named_in(backwards, _OF_ANY_FIELD, self._names)
+        text = b"\0".join(objects)
+        ended = _named_in(text, _OF_ANY_FIELD, self._names)
         if self._number_names:
-            ended |= _named_in(backwards, _OF_NUMBER_FIELD, self._number_names)
+            ended |= _named_in(text, _OF_NUMBER_FIELD, self._number_names)
         return ended if len(objects) == len(values) else ended | self._first
 
 
-def _named_in(backwards: bytes, patterns: Iterable[re.Pattern[bytes]], fields: dict[int, set[bytes]]) -> set[int]:
+def _named_in(text: bytes, patterns: Mapping[bytes, re.Pattern[bytes]], fields: dict[int, set[bytes]]) -> set[int]:
     found: set[bytes] = set()
-    for pattern in patterns:
-        found.update(pattern.findall(backwards))
+    for mark, pattern in patterns.items():
+        if mark in text:
+            found.update(pattern.findall(text[::-1]))
     if not found:
         return set()
     has_escape = b"\\" in b"".join(found)  # such a name could be any name
