@@ -19,6 +19,7 @@ import msgspec
 from ringhold.core.language.aggregates.aggregations import Field
 from ringhold.core.language.aggregates.notation import AVERAGE, Load, unchanged
 from ringhold.core.language.arguments import wrong_type
+from ringhold.core.language.documents.json_texts import DEPTH_MAX
 from ringhold.core.language.documents.merge_patch import check_patch
 from ringhold.core.language.documents.patch_names import check_names
 from ringhold.core.language.documents.untyped_json import limited_patch_depth
@@ -197,7 +198,9 @@ def _changes(model: type, merge: Mapping[Any, Any], base: Path) -> Iterator[tupl
     for name, value in merge.items():
         stored = (*base, key_text(name))
         field = field_at(model, stored)
-        if field is not None and isinstance(value, Mapping):
+        if (
+            field is not None and isinstance(value, Mapping) and len(stored) < DEPTH_MAX
+        ):  # a deeper one is refused later
             has_fields = any(map(is_model, field.kinds))
             if value and (has_fields or not any(each is None for each in value.values())):
                 yield from _changes(model, value, stored)

@@ -20,6 +20,7 @@ from ..._core.pages import envelope_of
 from ...operations import Filter
 from ..indexes.indexed_parts import IndexedPaths, tested_paths
 from ..indexes.partial_indexes import PartialFilters
+from .conditions import limited_depth
 from .filters import stored_filter
 from .selections import IndexUse, checked_filter
 
@@ -36,7 +37,8 @@ class ContinuedFilter:
     """
 
     def __init__(self, *, model: type, given: Filter | None, token: str | None) -> None:
-        self.given: Filter | None = snapshot_of(given)
+        with limited_depth():
+            self.given: Filter | None = snapshot_of(given)
         self.first_use: IndexUse | None = None
         self.current_use: Callable[[], IndexUse | None] = lambda: None
         if (envelope := envelope_of(token)) is not None and envelope.translation:
