@@ -257,9 +257,10 @@ class Lenders:
 
     async def _refresh(self, borrower: Borrower, deadline: float) -> None:
         """Fetch a later catalog, if there is one. Any group will do, because each has every index that is ready."""
-        source = Source(NO_INDEX, NOTHING, outdated_from=self._planner.catalog.version + 1)
-        spec = QuerySpec(source, PageLimits(matches_max=1, bytes_max=1))
-        await self._probe(self._one_group(borrower), spec, borrower, deadline)
+        version, groups = self._planner.catalog.version, self._one_group(borrower)
+        if not self._scatter_gather.local_queries.has_no_catalog_after(version, groups):
+            source = Source(NO_INDEX, NOTHING, outdated_from=version + 1)
+            await self._probe(groups, QuerySpec(source, PageLimits(matches_max=1, bytes_max=1)), borrower, deadline)
 
     def _one_group(self, borrower: Borrower) -> Sequence[int]:
         """One of the groups that the call needs anyway, if possible one that this node leads."""

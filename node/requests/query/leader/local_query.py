@@ -282,6 +282,12 @@ class LocalQueries:
         except LeaseMissing as error:
             return self._selector.select_confirmed(await self._selector.confirm_leaders(error.groups), groups).groups
 
+    def has_no_catalog_after(self, version: int, groups: Sequence[int]) -> bool:
+        """Whether this node has a lease for the groups, and their catalogs are no later. That needs no read."""
+        viewed = self._selector.capture(self._selector.select_confirmed(frozenset(), groups))
+        is_known = not viewed.selected.refused
+        return is_known and all(each and each.stored.catalog.version <= version for each in viewed.outlines)
+
     def led(self, partitions: int) -> Sequence[int]:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
         was_just_queried = self._passes.is_wanted((self._selector.select_with_lease, self._led))
