@@ -2,7 +2,6 @@
 
 import asyncio
 from contextlib import asynccontextmanager
-from unittest.mock import patch
 
 import pytest
 from model.cluster import client_of, replaced
@@ -173,9 +172,10 @@ async def test_a_sort_whose_index_begins_with_other_keys_still_fills_its_page():
 
 @pytest.mark.long
 @virtual_time
-async def test_narrow_reads_that_compete_are_not_foreseen_as_large():
+async def test_narrow_reads_that_compete_are_not_foreseen_as_large(monkeypatch):
+    became_large, add = [], LargeReads.add
     async with tickets_on(3) as view:
         await view.set_many({f"more{number}": {"active": True, "user": number % 100} for number in range(14_000)})
-        with patch.object(LargeReads, "add", side_effect=LargeReads.add, autospec=True) as became_large:
-            await asyncio.gather(*[view.query(ANN).aggregate({"sum": {"$sum": "n"}}) for _ in range(40)])
-        assert not became_large.called
+        monkeypatch.setattr(LargeReads, "add", lambda reads, read: became_large.append(add(reads, read)))
+        await asyncio.gather(*[view.query(ANN).aggregate({"sum": {"$sum": "n"}}) for _ in range(40)])
+        assert not became_large
