@@ -148,7 +148,8 @@ class QueryExplanation:
     * `sorted_by`: the sort order, if the nodes had to sort.
     * `skipped`: the number of matches skipped by the offset.
 
-    For a user without permission to read all keys, `nodes` is empty, and `examined` and the timings are 0.
+    For a user without permission to read all keys, `nodes` is empty and the timings are 0. If the planned index has
+    such keys, `examined` is 0 too, and `index` names that index whichever was read.
     """
 
     fields: tuple[str, ...]
