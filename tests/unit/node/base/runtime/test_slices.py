@@ -32,6 +32,7 @@ MAY_FINISH = {
     "core/language/filters/patterns.py: limited": "passes the work on",
     "core/language/filters/patterns.py: within_work_limit": "passes the work on",
     "node/requests/query/leader/sorting.py: _uncounted": "passes the work on",
+    "node/requests/query/leader/way_choice.py: run": "passes the work on",
     "node/state/statemachine/cost.py: counting": "passes the work on",
     "node/state/reading/filtered_queries.py: test": "passes the work on",
     "node/state/reading/queries.py: projected": "passes the work on",
