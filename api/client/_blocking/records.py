@@ -22,7 +22,6 @@ from ..operations import (
 from ..results import Key, Record
 from .key_spaces import KeySpace, Options
 from .sender import sender_of
-from .versioned_sets import encoded_for_version, whole_versioned_sets
 
 if TYPE_CHECKING:
     from .transactions import TransactionScope
@@ -77,6 +76,8 @@ class RecordStore(Generic[Decoded, Key, GivenKey]):
         space = self._space
         whole_key = space.key(key)
         if (if_version := options.get("if_version")) and space.keeps_unknown_fields:
+            from .versioned_sets import encoded_for_version  # only models need it, and a command must start fast
+
             encoded = encoded_for_version(space, whole_key, value, if_version, options.get("timeout"))
         else:
             encoded = space.encoded(whole_key, value)
@@ -103,7 +104,11 @@ class RecordStore(Generic[Decoded, Key, GivenKey]):
     ) -> list[Record[Decoded, Key] | int | RingholdError]:
         check_bool("raise_on_error", raise_on_error)
         space, whole = self._space, check_operations(operations)
-        versioned = whole_versioned_sets(space, whole, timeout) if space.keeps_unknown_fields else {}
+        versioned = {}
+        if space.keeps_unknown_fields:
+            from .versioned_sets import whole_versioned_sets
+
+            versioned = whole_versioned_sets(space, whole, timeout)
         for position, operation in enumerate(whole):  # in place, so that a long batch is not in memory twice
             whole[position] = versioned.get(position) or space.whole_operation(operation)
         results = space.batch(whole, request_id, timeout)
