@@ -63,9 +63,6 @@ LISTED_MAX = 20_000
 SORTED_PER_MATCH = 16
 """A source is sorted at once if it has at most this many records for each match of the page."""
 
-TESTS_PER_SORTED = 4
-"""A sort gives up the order of an index once that has tested this share of the records that it would have to sort."""
-
 type Read = Callable[[EngineView, Sequence[int], QuerySpec], Sliced[Any]]
 
 
@@ -227,11 +224,10 @@ class WayChoice:
         result, tested, page = self._spec.result, self._spec.tested, self._spec.limits.matches_max
         if result.count_only or tested is None or (result.sorting is not None and not self._may_use_order):
             return inf
-        expected = page * (tested.examined + 1) / (tested.matched + 1)
+        expected = max(page * (tested.examined + 1) / (tested.matched + 1), self._spent())
         if result.sorting is None:
-            return max(expected, self._spent())
-        expected = max(expected, SORTED_PER_MATCH * page, TESTS_PER_SORTED * self._spent(), COST_MIN)
-        return min(expected, GAIN_MIN * self._sorted_max())
+            return expected
+        return min(max(expected, SORTED_PER_MATCH * page, COST_MIN), GAIN_MIN * self._sorted_max())
 
     def _sorted_max(self) -> float:
         """This leader's part of the limit of a sort."""
