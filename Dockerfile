@@ -2,10 +2,11 @@
 # its dependencies, and runs as an unprivileged user. Data is in /data.
 #
 #   docker run -p 127.0.0.1:50051:50051 -p 127.0.0.1:50052:50052 -v ringhold:/data \
-#     -e RINGHOLD_REPLICATION_FACTOR=1 -e RINGHOLD_TRUST=host ringhold:0.12.0
+#     -e RINGHOLD_REPLICATION_FACTOR=1 -e RINGHOLD_TRUST=gateway ringhold:0.12.0
 #
 # starts a single-node cluster. Its settings are in manifests/image.toml; environment variables and flags override them.
-# Until there is a user, only `docker exec` gets in, and with RINGHOLD_TRUST=host also the clients on a Linux host.
+# Until there is a user, only `docker exec` gets in. RINGHOLD_TRUST=gateway admits the clients on a Linux host, and
+# everybody else whom Docker relays, so keep the ports on 127.0.0.1.
 # For other machines, follow docs/operate/docker.md, "Serve other machines".
 # The base image can be any Debian or Ubuntu image in which `python` is Python 3.14, with pip and venv.
 # Ringhold also runs on Python 3.15, but the image includes RocksDB, whose binding rocksdict has no wheel for it.

@@ -16,9 +16,9 @@ x-settings: &settings
   RINGHOLD_BOOTSTRAP_EXPECT: "3"
   RINGHOLD_CLUSTER_SECRET_FILE: /run/secrets/ringhold/cluster-secret
   RINGHOLD_ENGINE: rocksdb
-  # Who needs no token while there are no users. `host` is every user of a Linux host. Other containers, and clients
-  # of Docker Desktop, need a token or `everyone`.
-  RINGHOLD_TRUST: host
+  # Who needs no token while there are no users. `gateway` is whoever Docker relays to a published port, which on
+  # 127.0.0.1 is every user of a Linux host. Other containers, and clients of Docker Desktop, need a token or `everyone`.
+  RINGHOLD_TRUST: gateway
 
 services:
   # Creates the cluster secret once. In a volume it belongs to the image's user, unlike a file of the host.

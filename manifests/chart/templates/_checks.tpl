@@ -71,7 +71,7 @@ the clients and every pod that restarts. A list is the one lookup that has a res
   {{- $_ := set $values .name (toString .value) -}}
 {{- end -}}
 {{- $needsCertificate := regexMatch "^(?i)(1|t|true|y|yes|on)$" (get $values "RINGHOLD_TLS_CLIENT_AUTH") -}}
-{{- if and (eq (get $values "RINGHOLD_TRUST") "everyone") (not .Values.users.enabled) (not $needsCertificate) -}}
+{{- if and (has (get $values "RINGHOLD_TRUST") (list "gateway" "everyone")) (not .Values.users.enabled) (not $needsCertificate) -}}
 open
 {{- end -}}
 {{- end }}

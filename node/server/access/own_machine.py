@@ -55,7 +55,7 @@ def is_own_address(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> bo
 
 
 def container_gateways() -> frozenset[str]:
-    """The addresses from which the host of this container connects to a published port. Empty outside of a container.
+    """The addresses from which this container's host relays clients to a published port. Empty outside of one.
 
     They are the default gateways behind a virtual Ethernet pair. The gateway of a real interface is a router, which may
     forward anybody's connections from its own address.

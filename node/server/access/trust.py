@@ -5,7 +5,7 @@ The *owner* is the node's Unix user, or root. Both could read the data directory
 
 import os
 import sys
-from collections.abc import Container
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Literal
 
@@ -21,17 +21,22 @@ ROOT = 0
 # A refusal must fit into MESSAGE_BYTES_MAX, or gRPC clients get it without its middle.
 CREATE_A_USER = f"For a token, run as the node's user on its machine, or by `docker exec`: {FIRST_USER_COMMAND}"
 CREATE_USERS_UNATTENDED = "For a token, start the node with RINGHOLD_FIRST_USERS_DIR"
-TRUST_HOST = "RINGHOLD_TRUST=host to admit its machine or its container's host"
-TRUST_EVERYONE = "RINGHOLD_TRUST=everyone to admit anyone, such as other containers and Docker Desktop"
+TRUST_HOST = ". Or start the node with RINGHOLD_TRUST=host to admit every user of its machine"
+TRUST_EVERYONE = ". Or start the node with RINGHOLD_TRUST=everyone to admit anyone"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trust:
     """The setting `trust`, and what it takes to apply it."""
 
-    level: Literal["owner", "host", "everyone"]
-    gateways: Container[str] = ()
-    """The IP addresses of the host, if the node runs in a container."""
+    level: Literal["owner", "host", "gateway", "everyone"]
+    gateways: Collection[str] = ()
+    """The IP addresses of the host, if the node runs in a container.
+
+    Docker relays IPv6 clients and other containers from them too, so `host` does not admit them.
+    """
+    first_user_command: str = ""
+    """What creates the first user inside of that container."""
     needs_certificate: bool = False
     """Whether each interface has verified a certificate of its caller, which is then a credential."""
 
@@ -39,17 +44,18 @@ class Trust:
         """Raises Unavailable (NOT_LOCAL), because another node may already know the caller's token."""
         if self.level == "everyone" or self.needs_certificate:
             return
-        if self.level == "owner":
-            self._check_owner(
-                caller,
-                "this cluster has no users yet, so a node serves only its Unix user and root",
-                f". Or start the node with {TRUST_HOST}, or {TRUST_EVERYONE}",
-            )
-        elif not is_from_this_machine(peer := caller.address()) and ip_of(peer) not in self.gateways:
+        peer = caller.address()
+        if is_from_this_machine(peer):
+            if self.level == "owner":
+                rule = "this cluster has no users yet, so a node serves only its Unix user and root"
+                self._check_owner(caller, rule, TRUST_HOST)
+        elif self.level != "gateway" or ip_of(peer) not in self.gateways:
+            # A container can't see on which addresses its ports are published, so no setting is safe to advise there.
+            place, alternative = ("container", "") if self.gateways else ("machine", TRUST_EVERYONE)
             raise error_for(
                 Reason.NOT_LOCAL,
-                f"this cluster has no users yet, so this node serves only its own machine, and not {ip_of(peer)}. "
-                f"{CREATE_A_USER}. Or start the node with {TRUST_EVERYONE}",
+                f"this cluster has no users yet, and this client is outside of the node's {place}, at {ip_of(peer)}. "
+                f"{self._how_to_create_a_user()}{alternative}",
             )
 
     def check_may_create_users(self, caller: Caller) -> None:
@@ -60,11 +66,16 @@ class Trust:
 
     def _check_owner(self, caller: Caller, rule: str, alternatives: str = "") -> None:
         try:
-            objection, advice = self._objection_to(caller), CREATE_A_USER
+            objection, advice = self._objection_to(caller), self._how_to_create_a_user()
         except UnknownUnixUser as error:
             objection, advice = f"the node can't identify this client: {error}", CREATE_USERS_UNATTENDED
         if objection:
             raise error_for(Reason.NOT_LOCAL, f"{rule}, but {objection}. {advice}{alternatives}")
+
+    def _how_to_create_a_user(self) -> str:
+        if self.gateways:
+            return f"For a token, run `docker exec CONTAINER {self.first_user_command}`, or the same by `kubectl exec`"
+        return CREATE_A_USER
 
     def _objection_to(self, caller: Caller) -> str:
         """Why the caller is not the owner; empty if it is. Raises UnknownUnixUser."""

@@ -14,8 +14,8 @@ from support.skips import skip_without
 pytestmark = pytest.mark.long
 
 OWNERS = {"owner", "owner by address", "root"}
-HOST = {*OWNERS, "other user", "port forwarder", "root's proxy", "gateway"}
-TRUSTED = {"default": OWNERS, "host": HOST, "everyone": {*HOST, "other host"}}
+HOST = {*OWNERS, "other user", "port forwarder", "root's proxy"}
+TRUSTED = {"default": OWNERS, "host": HOST, "gateway": {*HOST, "gateway"}, "everyone": {*HOST, "gateway", "other host"}}
 DOORS = ("grpc", "direct", "rest", "console", "metrics", "grpc users", "direct users")
 
 CASES = [

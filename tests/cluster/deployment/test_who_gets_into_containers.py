@@ -16,6 +16,13 @@ def test_the_image_serves_only_commands_in_its_container(tmp_path: Path) -> None
     check_who_gets_in(tmp_path, container_in(tmp_path, ["serve"], {}, has_token=False), {"exec"})
 
 
+@pytest.mark.exhaustive
+def test_the_host_of_a_container_is_not_its_machine(tmp_path: Path) -> None:
+    """Docker relays IPv6 clients and other containers from the host's address."""
+    container = container_in(tmp_path, ["serve"], {"RINGHOLD_TRUST": "host"}, has_token=False)
+    check_who_gets_in(tmp_path, container, {"exec", "sidecar"})
+
+
 def test_compose_serves_its_host_but_no_other_container(tmp_path: Path) -> None:
     variables = yaml.safe_load((ROOT / "compose.yaml").read_text())["x-settings"] | {"RINGHOLD_ENGINE": "sqlite"}
     container = container_in(tmp_path, ["serve"], variables, has_token=False)

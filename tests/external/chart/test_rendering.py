@@ -509,6 +509,7 @@ def test_the_notes_warn_of_too_few_partitions(replicas: int | None, processes: i
         ("users.enabled=false", False),
         ("users.enabled=false,tls.enabled=false", False),
         ("users.enabled=false,settings.trust=host", False),
+        ("users.enabled=false,settings.trust=gateway", True),
         ("users.enabled=false,settings.trust=everyone", True),
         ("users.enabled=false,settings.trust=everyone,settings.tls_client_auth=true", False),
         ("users.enabled=false,settings.trust=everyone,settings.tls_client_auth=false", True),

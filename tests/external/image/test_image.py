@@ -209,7 +209,7 @@ def test_guide_for_other_machines(host: DockerHost) -> None:
 def test_the_image_is_closed(host: DockerHost) -> None:
     """Without `trust`, even the host is refused, until it has followed the refusal."""
     run, wait, _ = commands_of("Start a development node")
-    host.enter(run.replace("-e RINGHOLD_TRUST=host", ""))
+    host.enter(run.replace("-e RINGHOLD_TRUST=gateway", ""))
     host.enter(wait)
     assert "docker exec" in host.enter("! ringhold set hello world --timeout 5 2>&1")
     host.enter("docker exec dev ringhold user create root --role admin -o plain > root.token")

@@ -403,6 +403,7 @@ def test_which_settings_leave_a_node_open(tmp_path: Path) -> None:
         assert is_open(**remote, insecure=True, trust="everyone")
         assert is_open(**remote, **tls, trust="everyone")
         assert not is_open(**remote, insecure=True)
+        assert is_open(**remote, insecure=True, trust="gateway")
         assert not is_open(**remote, insecure=True, trust="host")
         assert not is_open(**remote, **tls, insecure=True)
         assert not is_open(**remote, **tls, trust="everyone", tls_client_auth=True)

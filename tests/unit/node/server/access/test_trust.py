@@ -55,7 +55,8 @@ def admitted_by(check: Callable[[Caller], None]) -> set[str]:
     ("level", "needs_certificate", "served"),
     [
         ("owner", False, {"owner", "root"}),
-        ("host", False, CALLERS.keys() - {"other host"}),
+        ("host", False, CALLERS.keys() - {"other host", "gateway"}),
+        ("gateway", False, CALLERS.keys() - {"other host"}),
         ("everyone", False, CALLERS.keys()),
         ("owner", True, CALLERS.keys()),
     ],
@@ -66,11 +67,21 @@ def test_trust_decides_who_is_served_but_not_who_creates_the_first_user(level, n
     assert admitted_by(trust.check_may_create_users) == {"owner", "root"}
 
 
-def test_a_refusal_names_the_settings_that_would_admit_the_client() -> None:
-    with pytest.raises(Unavailable, match=r"docker exec.*user create.*RINGHOLD_TRUST=host.*RINGHOLD_TRUST=everyone"):
-        Trust(level="owner").check_served(CALLERS["gateway"])
-    with pytest.raises(Unavailable, match=r"docker exec.*user create.*RINGHOLD_TRUST=everyone.*Docker Desktop"):
+def test_a_refusal_names_the_setting_that_would_admit_the_client() -> None:
+    with pytest.raises(Unavailable, match=r"user create.*RINGHOLD_TRUST=host"):
+        Trust(level="owner").check_served(CALLERS["other user"])
+    with pytest.raises(Unavailable, match=r"user create.*RINGHOLD_TRUST=everyone"):
         Trust(level="host").check_served(CALLERS["other host"])
+
+
+@pytest.mark.parametrize("level", ["owner", "host"])
+@pytest.mark.parametrize("client", ["gateway", "other host"])
+def test_a_container_advises_only_a_user(level, client: str) -> None:
+    """It can't see whether its ports are published to other machines."""
+    trust = Trust(level=level, gateways={GATEWAY}, first_user_command="ringhold user create root")
+    with pytest.raises(Unavailable, match="`docker exec CONTAINER ringhold user create root`") as refusal:
+        trust.check_served(CALLERS[client])
+    assert "RINGHOLD_TRUST" not in refusal.value.message
 
 
 def test_a_client_that_the_kernel_does_not_identify_is_refused() -> None:
