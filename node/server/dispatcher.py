@@ -305,7 +305,8 @@ class Dispatcher:
         def parse(request: bytes | Message) -> Any:
             if (size := size_of(request)) > SMALL_REQUEST_BYTES_MAX:  # not for a user who was deleted meanwhile
                 self._access.identify(method, caller)
-            return self._parse(method, request, size)
+            # The check of its key, value or token refuses an oversized watch alone, and the stream goes on.
+            return self._parse(method, request, min(size, self._limits.message_bytes_max))
 
         def authorize(request: Message | None) -> Permissions | None:
             self._access.identify(method, caller)

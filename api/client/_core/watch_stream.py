@@ -33,7 +33,8 @@ class WatchState:
     `own_token` is from the watch's last response, and `token` may be a later one of the whole stream. Both are after
     the `unread` changes. While the watch is on a stream, it has a `watch_id`, and `among` holds that stream's watches.
     The stream may be that of another event loop or of the parent process. `unanswered_since` is set until the present
-    stream answers, and `failure` may say why it has not. `error` has ended the watch.
+    stream answers, and `failure` may say why it has not. `error` has ended the watch. `was_accepted` is set once any
+    node has answered its request.
     """
 
     request: WatchRequest
@@ -47,6 +48,7 @@ class WatchState:
     unanswered_since: float | None = None
     failure: RingholdError | None = None
     error: Exception | None = None
+    was_accepted: bool = False
     is_closed: bool = False
 
 
@@ -152,10 +154,17 @@ class WatchMultiplexer:
                     watch.wake()
 
     def end_all(self, error: Exception) -> None:
-        """Ends all watches with an error that another stream would not avoid."""
+        """Ends all watches with an error that another stream would not avoid.
+
+        gRPC fails the whole stream for one request that is too large. That ends only the largest new watch. If the
+        cause was another message, the next stream fails again.
+        """
         with self._lock:
-            self._send = None
-            for watch in list(self._watches.values()):
+            self._send, ending = None, list(self._watches.values())
+            is_too_large = isinstance(error, RingholdError) and error.reason == Reason.MESSAGE_TOO_LARGE
+            if is_too_large and (new := [each for each in ending if not each.was_accepted]):
+                ending = [max(new, key=lambda each: each.request.ByteSize() + len(each.token))]
+            for watch in ending:
                 watch.error = error
                 self._remove(watch)
 
@@ -174,6 +183,7 @@ class WatchMultiplexer:
         is_first = watch.unanswered_since is not None
         watch.token = watch.own_token = response.token
         watch.unanswered_since = watch.failure = None
+        watch.was_accepted = True
         if response.changes:
             watch.unread += response.changes
             watch.unread_bytes += max(KIB, response.ByteSize())

@@ -13,7 +13,7 @@ import grpc
 import pytest
 from support.nodes import NodeProcess, metrics_of, node_processes, run_ringhold, running_nodes, wait_until
 
-from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, Right, Role, Set, Unavailable
+from ringhold import AccessDenied, AsyncClient, Client, Delete, Grant, InvalidRequest, Right, Role, Set, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
 from ringhold.core.wire.channels import open_channel
 from ringhold.core.wire.status import from_rpc_error
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.long
 
 
 def test_a_stream_ends_with_its_right_or_its_node(tmp_path: Path) -> None:
-    """Until then it reports changes and progress. Of the watches of a client, only those end that have lost a right."""
+    """Until then it reports changes and progress. Of the watches of a client, only the forbidden or oversized end."""
     with running_nodes(node_processes(tmp_path, 1)) as (node,):
         with Client(node.grpc) as first:
             root = first.admin.create_user("root", roles=["admin"])
@@ -39,6 +39,17 @@ def test_a_stream_ends_with_its_right_or_its_node(tmp_path: Path) -> None:
                 revoked, filtered = user.watch(prefix="a"), user.watch(index=("i", "x"))
                 with pytest.raises(AccessDenied):
                     user.watch("c")
+                huge = b"b" * 5 * 2**20
+                for oversized, reason in (
+                    ({"key": huge}, "KEY_TOO_LARGE"),
+                    ({"index": ("i", huge)}, "INDEX_VALUE_TOO_LARGE"),
+                    ({"prefix": "b", "token": huge}, "BAD_WATCH_TOKEN"),
+                    ({"prefix": 2 * huge}, "MESSAGE_TOO_LARGE"),  # which the client's gRPC refuses to send
+                    ({"prefix": "b", "token": 2 * huge}, "MESSAGE_TOO_LARGE"),
+                ):
+                    with pytest.raises(InvalidRequest) as refused:
+                        user.watch(**oversized).poll()
+                    assert refused.value.reason == reason
                 admin.admin.change_access(Role("r", kept), require_separator=False)
                 for key in ("a2", "b"):
                     admin.set(f"{key}{{tag}}", "v", {"i": "x"})

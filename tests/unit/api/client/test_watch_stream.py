@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from ringhold import Compacted, InDoubt, TimedOut, Unavailable
+from ringhold import Compacted, InDoubt, InvalidRequest, TimedOut, Unavailable
 from ringhold.api.client._core.watch_stream import UNREAD_BYTES_MAX, WatchMultiplexer, WatchState
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ringhold.core.wire.status import to_operation_error
@@ -99,3 +99,13 @@ def test_an_error_ends_one_watch_after_its_changes() -> None:
     assert not stream.watches.is_needed()
     stream.add()
     assert stream.watches.claim_stream()
+
+
+def test_a_message_that_is_too_large_ends_the_largest_new_watch() -> None:
+    """If the error returns until no new watch is left, its cause is a response, and it ends all."""
+    stream, error = Stream(), InvalidRequest("MESSAGE_TOO_LARGE", "too large")
+    watches = [stream.answered(), stream.answered(), stream.add(), stream.add()]
+    watches[0].request.key, watches[3].request.key = bytes(200), bytes(100)
+    for ended in ([3], [2, 3], [0, 1, 2, 3]):
+        stream.watches.end_all(error)
+        assert [at for at, each in enumerate(watches) if each.error] == ended

@@ -23,7 +23,7 @@ TOO_LARGE = [
     ("KV/Transact", kv_pb2.TransactRequest(then=[GET] * 1_251), "TRANSACTION_INVALID"),
     ("KV/Transact", kv_pb2.TransactRequest(then=[LARGE_SET] * 3), "TRANSACTION_INVALID"),
     ("KV/GetByIndex", kv_pb2.GetByIndexRequest(index="i", where=[{"index": "j"}] * 9), "QUERY_INVALID"),
-    ("KV/Watch", kv_pb2.WatchRequest(prefix=bytes(4 * MIB)), "MESSAGE_TOO_LARGE"),
+    ("KV/Get", kv_pb2.GetRequest(key=bytes(4 * MIB)), "MESSAGE_TOO_LARGE"),
     ("Cluster/Change", cluster_pb2.ChangeRequest(operations=[{"cordon": "a"}] * 1_001), "CHANGE_INVALID"),
     ("Cluster/Change", cluster_pb2.ChangeRequest(operations=[{"cordon": "a" * MIB}]), "CHANGE_INVALID"),
     *(
