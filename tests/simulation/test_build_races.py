@@ -1,13 +1,24 @@
 """Unique indexes that are built while writers compete for their values (P16)."""
 
+import asyncio
 import re
+from functools import partial
 
 import pytest
 from simulation.bugs.build_bugs import BUILD_BUGS
-from simulation.workloads.build_scripts import draw_for_races
+from simulation.checkers.index_ledger import group_of
+from simulation.workloads.badge_workload import badge
+from simulation.workloads.build_scripts import PASS_S, A, B, Race, draw_for_races
 from simulation.workloads.mixed_run import run_mixed
 from simulation.workloads.swarm import Draw
+from simulation.workloads.transaction_workload import request_of
+from simulation.world.patches import patched
+from simulation.world.seams import used_by
 from simulation.world.workers import run_with_bug
+
+from ringhold import Delete, DuplicateValue
+from ringhold.api.errors import Reason
+from ringhold.node.requests.transactions import attempts
 
 pytestmark = pytest.mark.long
 
@@ -37,3 +48,37 @@ def test_builds_stay_right_under_faults(level):
     result = run_mixed(Draw.only(0, "unique_builds", "late_steps", *level, limits=["pages"], faults_s=4))
     assert not result.violations, result.describe()
     assert result.counts["unique build ended"]
+
+
+@pytest.mark.parametrize("keeps_it", [False, True], ids=["handed over", "kept"])
+def test_a_transaction_may_hand_over_a_value_whose_entry_is_built_under_its_lock(keeps_it):
+    """The giver's partition has reported that it loses no entry, before the build has added and claimed one."""
+    reasons = []
+
+    async def script(run):
+        race = await Race.begin(run, A)
+        await race.write(badge(B))  # the claim of an insert would be locked from the start
+        race.first_held.add(group_of(A))
+        await race.create()
+
+        async def build_after_the_reports(claim, *arguments, **named):
+            if race.first_held:
+                race.first_held.clear()
+                race.second_held.clear()
+                await asyncio.sleep(PASS_S)
+            return await claim(*arguments, **named)
+
+        with patched(
+            used_by(attempts, attempts.claim_for_chosen_branch), lambda it: partial(build_after_the_reports, it)
+        ):
+            try:
+                await race.office._transact(
+                    request_of([badge(A, "x") if keeps_it else Delete(A), badge(B, "x")]), Reason.DUPLICATE_VALUE
+                )
+            except DuplicateValue as error:
+                reasons.append(error.other_key)
+        await race.end(fails=False)
+
+    result = run_mixed(draw_for_races(0), script)
+    assert not result.violations, result.describe()
+    assert reasons == ([A] if keeps_it else [])

@@ -137,8 +137,9 @@ async def claim_for_chosen_branch(
     )
     branch = decide.otherwise if decide.comparisons_fail else decide.then
     if not branch.refusal:
-        gained, lost = unique_changes(plan.operations_by_group, reports, is_otherwise=decide.comparisons_fail)
-        decide.grants.extend(await claiming.claim_for_branch(gained, lost, branch))
+        is_otherwise = decide.comparisons_fail
+        gained, lost = unique_changes(plan.operations_by_group, reports, is_otherwise=is_otherwise)
+        decide.grants.extend(await claiming.claim_for_branch(gained, lost, branch, is_otherwise=is_otherwise))
         granted = {(grant.entry, key) for grant in decide.grants for key in grant.keys}
         is_claimed = all((each.entry, each.key) in granted for each in gained)
         assert branch.refusal or is_claimed, "a unique entry without a claim"

@@ -12,11 +12,13 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
 from typing import TypeAlias
 
+from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import (
     Branch,
     Claim,
     Grant,
     PartName,
+    Report,
     TransactionStep,
     UniqueEntry,
 )
@@ -66,7 +68,7 @@ class AttemptClaims:
         return prepared[: len(records)]
 
     async def claim_for_branch(
-        self, gained: Sequence[UniqueEntry], lost: Container[tuple[bytes, bytes]], branch: Branch
+        self, gained: Sequence[UniqueEntry], lost: Container[tuple[bytes, bytes]], branch: Branch, *, is_otherwise: bool
     ) -> list[Grant]:
         """Add the claims of a transaction to its branch, or refuse that. All its records are locked."""
         wanted: dict[bytes, list[bytes]] = {}
@@ -77,7 +79,13 @@ class AttemptClaims:
                 return []
             wanted[each.entry] = [each.key]
         await self._lock(wanted)
-        holders = await self._probe(pair for pair in self._other_candidates(wanted) if pair not in lost)
+        reports = await self._probe(pair for pair in self._other_candidates(wanted) if pair not in lost)
+        for report in reports:
+            # A build ignores locks, so a record can have got its entry after its part has reported what it loses.
+            if any(each in (report.otherwise if is_otherwise else report.then).lost for each in report.found):
+                message = "an index was being built on the records of the transaction; nothing was applied"
+                raise TryAgain(error_for(Reason.LOCKED, message, {"retry_after_ms": "50"}))
+        holders = holders_in(reports)
         for each in gained:
             if each.entry in holders:
                 refuse(branch, each.position, duplicate_refusal(each.entry, holders[each.entry][0]))
@@ -88,7 +96,7 @@ class AttemptClaims:
         """Add the claims of a command that is no transaction. Its home refuses the operations that would duplicate."""
         wanted = {entry: keys[:CANDIDATES_MAX] for entry, keys in islice(self._plan.wanted_claims.items(), GRANTS_MAX)}
         await self._lock(wanted)
-        holders = await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects]))
+        holders = holders_in(await self._probe(dict.fromkeys([*self._other_candidates(wanted), *self._plan.suspects])))
         # A grant without keys makes the home refuse the operations beyond the limit, instead of asking again.
         grants = [Grant(entry=entry) for entry in self._plan.wanted_claims if entry not in wanted]
         claimed: dict[bytes, Sequence[bytes]] = {}
@@ -155,14 +163,20 @@ class AttemptClaims:
         """(entry, key) of the other records that the stored claims name."""
         return [(entry, key) for entry, keys in self._stored.items() for key in keys if key not in wanted[entry]]
 
-    async def _probe(self, candidates: Iterable[tuple[bytes, bytes]]) -> dict[bytes, list[bytes]]:
-        """The candidates that have their entries, by entry. Their records stay locked."""
+    async def _probe(self, candidates: Iterable[tuple[bytes, bytes]]) -> list[Report]:
+        """Report which candidates have their entries. Their records stay locked.
+
+        If a candidate is one of the transaction's own records, its report also says what the transaction does to it.
+        """
         placed = [(group_of_key(key, self._partitions), (entry, key)) for entry, key in candidates]
         if not placed:
-            return {}
+            return []
+        own_keys = set(self._plan.keys)
         preparations = [
             PartToPrepare(
-                group, TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some])
+                group,
+                TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some]),
+                self._plan.operations_by_group.get(group) if any(key in own_keys for _, key in some) else None,
             )
             for group, some in in_parts(placed, PROBES_PER_PART_MAX)
         ]
@@ -173,10 +187,15 @@ class AttemptClaims:
             if isinstance(failure.error, KeysLocked):
                 self._plan.probed_keys = {key: None for _, (_, key) in placed[:GRANTS_MAX]}
             raise
-        holders: dict[bytes, list[bytes]] = {}
-        for found in (each for _, report in prepared for each in report.found):
-            holders.setdefault(found.entry, []).append(found.key)
-        return holders
+        return [report for _, report in prepared]
+
+
+def holders_in(reports: Iterable[Report]) -> dict[bytes, list[bytes]]:
+    """The probed records that have their entries, by entry."""
+    holders: dict[bytes, list[bytes]] = {}
+    for found in (each for report in reports for each in report.found):
+        holders.setdefault(found.entry, []).append(found.key)
+    return holders
 
 
 def holders_to_name(stored: Sequence[bytes], holders: Sequence[bytes], keys_max: int) -> list[bytes]:
