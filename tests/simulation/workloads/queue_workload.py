@@ -22,7 +22,6 @@ from ringhold.api.errors import InDoubt, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 
-from ..world.retry_window import RetryWindow
 from ..world.simulator import Simulator
 from .transaction_workload import TransactionClient
 
@@ -98,7 +97,6 @@ class QueueWorker(TransactionClient):
 
     def __init__(self, name: str, simulator: Simulator, queue: Queue) -> None:
         super().__init__(name, simulator)
-        self._wire = simulator.network
         self._queue = queue
 
     async def step(self) -> None:
@@ -145,16 +143,12 @@ class QueueWorker(TransactionClient):
             skip_locked=skip_locked,
         )
         Patch(b"", {"state": "taken"}, append={"takers": [name]})._fill_edits(request.edits)
-        call = self._core.patch_first(request, None, None, self._settings.timeout_s)
-        window = RetryWindow(self._wire)
         try:
-            record, _ = await self._call(call, Reason.REQUEST_EXPIRED)
+            record, _ = await self._call(self._core.patch_first(request, None, None, self._settings.timeout_s))
         except InDoubt as error:
             await self._resolve_take(take, error)
             return
-        except RingholdError as error:
-            has_expired = error.reason == Reason.REQUEST_EXPIRED
-            self.require(not (has_expired and window.is_open), f"{name} has expired without a suspension")
+        except RingholdError:
             take.counts = (0,)
             raise
         take.answered = self._now

@@ -41,6 +41,7 @@ from ringhold.ring.hashing import partition_of
 from ..checkers.history import Completion, Entry, History, Mutation, Page, PageMatch, Pair, Query, Read, StaleRead
 from ..checkers.stale_reads import staleness_bound
 from ..world.machines import PARTITIONS
+from ..world.retry_window import RetryWindow
 from ..world.rpc import ClientNetwork, SimulatedProber
 from ..world.trace import Trace
 
@@ -390,13 +391,14 @@ class WorkloadClient:
     async def _run_call(self, call: Call[Result]) -> Result:
         if getattr(call, "lane", ""):
             return await run_in_flow(self._traffic, call, self._run_call)
+        window = RetryWindow(self._network.wire)
         effect = call.start(self._call_clock())
         while True:
             match effect:
                 case Finish(result):
                     return result
                 case Fail(error):
-                    raise error
+                    raise window.as_timeout_if_expired(error)
                 case SendRequest():
                     event: Event = await self._send(effect)
                 case SendAll(sends):

@@ -24,7 +24,7 @@ class RetryWindow:
     def is_open(self) -> bool:
         return self._network.suspensions == self._suspensions
 
-    def as_timeout_if_expired(self, outcome: object) -> object:
+    def as_timeout_if_expired[Outcome](self, outcome: Outcome) -> Outcome | RingholdError:
         """Replace REQUEST_EXPIRED by a timeout if a suspension explains it. Both say that nothing was applied."""
         if self.is_open or not (isinstance(outcome, RingholdError) and outcome.reason == Reason.REQUEST_EXPIRED):
             return outcome

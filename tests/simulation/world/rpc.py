@@ -385,6 +385,7 @@ class ClientNetwork:
     MACHINE = "clients"
 
     def __init__(self, questions: CallNetwork) -> None:
+        self.wire = questions.network
         self._questions = questions
         self._probes: set[asyncio.Future[None]] = set()
 
