@@ -85,15 +85,24 @@ def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
         else {"version": each.version, "existed": each.existed}
         for each in changes
     ]
+    applied = f"applied: the write to {printable(key)} has {', '.join(effects)}"
+    verdict = {} if resolution.succeeded is None else {"succeeded": resolution.succeeded}
+    if resolution.succeeded:
+        applied = "succeeded: the transaction's changes were made"
+    elif verdict and changes and changes[-1].error is not None:
+        applied = f"failed: the transaction has changed nothing: {changes[-1].error}"
+    elif verdict:
+        applied = "failed: a comparison of the transaction did not hold"
+    first_word = "failed" if resolution.succeeded is False else outcome
     what = {
-        "applied": f"applied: the write to {printable(key)} has {', '.join(effects)}",
+        "applied": applied,
         "aborted": f"not applied: the write to {printable(key)} was not applied and never will be",
         "unknown": f"unknown: it is too late to determine whether the write to {printable(key)} was applied",
     }
     return OutputView(
         table=lambda: styled(what[outcome]),
-        json=lambda: {"key": key, "outcome": outcome, "changes": fields},
-        plain=lambda: b" ".join([outcome.encode(), *(b"%d" % change.version for change in changes)]) + b"\n",
+        json=lambda: {"key": key, "outcome": outcome, "changes": fields, **verdict},
+        plain=lambda: b" ".join([first_word.encode(), *(b"%d" % each.version for each in changes)]) + b"\n",
     )
 
 

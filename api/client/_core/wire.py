@@ -524,11 +524,12 @@ def resolution_of(answer: kv_pb2.ResolveResponse) -> Resolution:
     """Converts the response to Resolve. Raises Unsupported if this version does not know the outcome."""
     if answer.outcome not in OUTCOMES:
         raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know the outcome {answer.outcome}")
-    succeeded = answer.succeeded if answer.HasField("succeeded") else None
     results = tuple(
         MutationResult(each.version, each.existed, each.number, error_in(each) if each.HasField("error") else None)
         for each in answer.results
     )
+    # A node of 0.12.0 sets `succeeded` also for a transaction that one of its operations has undone.
+    succeeded = answer.succeeded and not any(each.error for each in results) if answer.HasField("succeeded") else None
     return Resolution(OUTCOMES[answer.outcome], results, succeeded)
 
 

@@ -624,7 +624,7 @@ def resolve_response(outcome: Outcome, header: kv_pb2.Header, user: Permissions 
         raise unreadable("the outcome of the request", ValueError(f"unexpected verdict {outcome.verdict.name}"))
     response = kv_pb2.ResolveResponse(outcome=REQUEST_OUTCOMES[outcome.verdict], header=header)
     if outcome.succeeded is not None:
-        response.succeeded = outcome.succeeded
+        response.succeeded = outcome.succeeded and not any(result.refusal for result in outcome.results)
     for result in outcome.results:
         if result.refusal:
             response.results.add(error=to_operation_error(refusal_of(result, header.log_time_ms, user)))

@@ -194,7 +194,10 @@ class ResolveParameters(Parameters, kw_only=True):
 
 
 class ResolutionJson(AnswerModel, kw_only=True):
-    """The final outcome of a request. If it was applied, `changes` are its results, without keys."""
+    """The final outcome of a request. If it was applied, `changes` are its results, without keys.
+
+    For a transaction, `succeeded` tells whether the changes of `then` were made.
+    """
 
     key: Written
     outcome: Outcome

@@ -14,10 +14,11 @@ from support.command_line import CommandResult, RunCommand, command_runner
 from support.fake_server import FakeCluster, Fault, fake_cluster
 from support.nodes import wait_until
 
-from ringhold import Client
+from ringhold import Client, MutationResult, RequestOutcome, Resolution
 from ringhold.api.cli.commands import queries
 from ringhold.api.errors import error_for
 from ringhold.api.views.errors import shell_quote
+from ringhold.api.views.records import resolution_view
 from ringhold.core.language.documents.json_forms import TypeName
 from ringhold.core.language.indexes.index_values import IndexValueType
 from ringhold.core.text.listing import count_text
@@ -330,6 +331,21 @@ def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert ringhold(*other).out == b"not applied: the write to k was not applied and never will be\n"
     old = ringhold("resolve", "k", "--request-id", "00ff", "--anchor", "1", "-o", "plain")
     assert old == CommandResult(5, b"unknown\n", "")
+
+
+@pytest.mark.parametrize(
+    ("error", "succeeded", "line", "word"),
+    [
+        (None, True, "succeeded: the transaction's changes were made", b"applied"),
+        (None, False, "failed: a comparison of the transaction did not hold", b"failed"),
+        (error_for("KEY_NOT_FOUND", "no record"), False, "failed: the transaction has changed nothing", b"failed"),
+    ],
+)
+def test_resolve_says_whether_a_transaction_succeeded(error, succeeded, line, word) -> None:
+    results = (MutationResult(0, existed=False, error=error),)
+    view = resolution_view(b"k", Resolution(RequestOutcome.APPLIED, results, succeeded))
+    assert str(view.table()).startswith(line)
+    assert (view.plain().split()[0], view.json()["succeeded"]) == (word, succeeded)
 
 
 def test_shell_quote() -> None:

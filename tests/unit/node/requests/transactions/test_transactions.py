@@ -114,3 +114,16 @@ async def test_an_invalid_transaction_is_refused(fields: Any, message: str) -> N
     async with small_cluster() as cluster:
         with pytest.raises(InvalidRequest, match=message):
             await transact(cluster, **fields)
+
+
+@pytest.mark.parametrize("other", [B, b"elsewhere"], ids=["one partition", "two partitions"])
+@virtual_time
+async def test_resolve_does_not_call_a_refused_transaction_succeeded(other: bytes) -> None:
+    async with small_cluster("a") as cluster:
+        anchor = (await transact(cluster, then=[GET_A])).header.log_time_ms
+        with pytest.raises(RingholdError, match="has changed nothing"):
+            await transact(cluster, request_id=b"id", anchor=anchor, then=[SET_A, {"touch": {"key": other}}])
+        resolve = kv_pb2.ResolveRequest(key=A, request_id=b"id", anchor=anchor)
+        resolved = await cluster.nodes["a"].gateway.resolve(resolve, cluster.deadline)
+        assert (resolved.outcome, resolved.HasField("succeeded")) == (kv_pb2.REQUEST_OUTCOME_APPLIED, True)
+        assert (resolved.succeeded, resolved.results[-1].error.reason) == (False, "KEY_NOT_FOUND")
