@@ -35,6 +35,7 @@ class NodeSettings:
     possible_members: tuple[str, ...] = ()
     """Further addresses to ask for an existing cluster, in case it has outlived its seeds."""
     is_standalone: bool = False
+    tls_client_auth: bool = False
     processes: int = 1
     """The nodes that `serve --processes` runs on this machine."""
     scrub_bytes_per_s: int = 0

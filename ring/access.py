@@ -35,6 +35,10 @@ BEFORE_ALL_SESSIONS = bytes(SESSION_ID_BYTES)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
 UNKNOWN_PERMISSION_PREFIX = "unknown-"
 NUMBERED_PERMISSION = re.compile(UNKNOWN_PERMISSION_PREFIX + "([1-9][0-9]{0,8})")
+LOCKOUT = (
+    "no administrator would have a valid token afterwards, so nobody could change the rules without a certificate. "
+    "Give one a token first. The command line and the API can also force the change"
+)
 
 
 class InvalidAccessRules(ValueError):
@@ -334,6 +338,12 @@ class AccessRules:
     def permissions(self) -> Mapping[str, Permissions]:
         return PermissionsByUser(self)
 
+    def has_admin_token(self, now_ms: int) -> bool:
+        """Whether a token that has not expired gives the permission `admin`, through any role."""
+        roles = {role.name for role in (ADMIN_ROLE, *self.roles) if Grant(Right.ADMIN) in role.grants}
+        users = {user.name for user in self.users if not roles.isdisjoint(user.roles)}
+        return any(token.user in users and not 0 < token.expires_at_ms <= now_ms for token in self.tokens)
+
     def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":  # noqa: C901 - a case for each kind
         """The rules after all operations. Deleting what does not exist has no effect. Raises InvalidAccessRules."""
         users = {user.name: user for user in self.users}
@@ -341,6 +351,7 @@ class AccessRules:
         tokens = {token.id: token for token in self.tokens}
         ended = dict(self.ended_sessions)
         may_end_without_users = not users
+        deleted_roles: set[str] = set()
         for operation in operations:
             match operation:
                 case User(name):
@@ -356,6 +367,7 @@ class AccessRules:
                     users, tokens, may_end_without_users = {}, {}, True
                 case DeleteRole(name):
                     roles.pop(name, None)
+                    deleted_roles.add(name)
                 case RevokeToken(token_id):
                     tokens.pop(token_id, None)
                 case EndSession(token_id, session_id):
@@ -363,6 +375,10 @@ class AccessRules:
                     ended[token_id] = tuple(sorted({*ids, max(session_id, ids[0])})[-ENDED_SESSIONS_MAX:])
         if not users and not may_end_without_users:
             raise InvalidAccessRules("the last user can't be deleted like this: that would turn authentication off")
+        deleted_roles.difference_update(roles)
+        for user in users.values():
+            if used := deleted_roles.intersection(user.roles):
+                raise InvalidAccessRules(f"the role {min(used)} can't be deleted while user {user.name} has it")
         return AccessRules(
             tuple(sorted(users.values(), key=attrgetter("name"))),
             tuple(sorted(roles.values(), key=attrgetter("name"))),

@@ -2,8 +2,9 @@
 
 from collections.abc import Sequence
 
-from ...ring.access import ADMIN_ROLE, HASH_BYTES, AccessOperation, AccessRules, InvalidAccessRules, Token
+from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules, InvalidAccessRules
 from ..client import AccessList, Client
+from ..client._core.access import rules_of
 from .errors import RestoreRefused
 
 
@@ -49,12 +50,7 @@ def shares_a_token(present: AccessList, rules: AccessRules) -> bool:
 
 def check_room(present: AccessList, missing: Sequence[AccessOperation]) -> None:
     """Raises RestoreRefused if the rules of the cluster and of the backup are too large together."""
-    # Nodes list only the first bytes of a hash, and only its size matters here.
-    tokens = [
-        Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user, each.expires_at_ms, each.description)
-        for each in present.tokens
-    ]
     try:
-        AccessRules().changed([*present.roles, *present.users, *tokens, *missing])
+        rules_of(present).changed(missing)
     except InvalidAccessRules as error:
         raise RestoreRefused(f"with the backup's access rules added, {error}, or add --no-users") from error

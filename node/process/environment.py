@@ -176,6 +176,7 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         processes=fitting_processes(config),
         bootstrap_expect=expected_founders(config, identity),
         is_standalone=config.is_standalone,
+        tls_client_auth=config.tls_client_auth,
         counts_downtime=config.is_standalone,
         partitions=config.partitions,
         replication_factor=config.replication_factor,

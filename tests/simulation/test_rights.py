@@ -1,5 +1,7 @@
 """A revocation holds on whole simulated nodes, also on one that has missed it."""
 
+import asyncio
+from dataclasses import replace
 from hashlib import sha256
 from itertools import product
 
@@ -8,25 +10,26 @@ from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
-from ringhold.api.errors import AccessDenied, RateLimited
+from ringhold.api.errors import AccessDenied, ChangeRefused, RateLimited
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest
 from ringhold.core.wire.access import message_of
 from ringhold.node.cluster.membership.topology_contact import LEASE_S
 from ringhold.node.control.admin.access_commands import SIGN_OUT_INTERVAL_S, SIGN_OUTS_AT_ONCE_MAX
-from ringhold.ring.access import DeleteAllUsers, DeleteUser, EndSession, RevokeToken, Token, User
+from ringhold.ring.access import DeleteAllUsers, DeleteUser, EndSession, Grant, RevokeToken, Right, Role, Token, User
 from ringhold.ring.topology import SYSTEM_GROUP
 
 pytestmark = pytest.mark.long
 
 TOKEN = Token(sha256(b"old").digest(), "old")
-USERS = (User("root", ("admin",)), User("old", ("admin",)), TOKEN)
+ROOT_TOKEN = Token(sha256(b"root").digest(), "root")
+USERS = (User("root", ("admin",)), User("old", ("admin",)), TOKEN, ROOT_TOKEN)
 OLD = Author(user="old", token_id=TOKEN.id)
 
 
-async def change_access(cluster: FaultFreeCluster, through: str, *operations, author=None):
-    request = ChangeAccessRequest(operations=map(message_of, operations))
+async def change_access(cluster: FaultFreeCluster, through: str, *operations, author=None, force=False):
+    request = ChangeAccessRequest(operations=map(message_of, operations), force=force)
     deadline = cluster.machine(through).clock.now() + 10
     return await cluster.run_on(
         through, lambda node: node.administration.access_commands.change_access(request, deadline, author)
@@ -65,6 +68,47 @@ def test_a_change_that_takes_the_right_of_its_author_can_be_repeated() -> None:
         for operations, author in ((USERS, Author()), ((DeleteAllUsers(),), OLD)):
             first, again = [await change_access(cluster, "n1", *operations, author=author) for _ in range(2)]
             assert first.epoch == again.epoch
+
+    run_without_faults(scenario)
+
+
+def test_the_leader_refuses_each_change_that_locks_the_administrators_out() -> None:
+    """It lets through one that hands over to another token, one by certificate, and one that is forced."""
+    deputies = Role("deputies", (Grant(Right.ADMIN),))
+    expired = replace(ROOT_TOKEN, expires_at_ms=1)
+    users = (deputies, User("root", ("admin",)), User("old", ("deputies",)), User("shop"), expired)
+    lockouts = (Role("deputies"), User("old"), DeleteUser("old"), RevokeToken(TOKEN.id))
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        with pytest.raises(ChangeRefused, match="no administrator would have a valid token"):
+            await change_access(cluster, "n1", *users, author=Author())
+        for machine, lockout in product(
+            cluster.machines, (*lockouts, replace(TOKEN, user="shop"), replace(TOKEN, expires_at_ms=1))
+        ):
+            await change_access(cluster, "n1", *users, TOKEN)
+            with pytest.raises(ChangeRefused, match="no administrator would have a valid token"):
+                await change_access(cluster, machine.name, lockout, author=OLD)
+            await change_access(cluster, machine.name, lockout, author=OLD, force=True)
+        for more, author in (([ROOT_TOKEN], OLD), ([], Author(user="root"))):
+            await change_access(cluster, "n1", *users, TOKEN)
+            await change_access(cluster, "n2", RevokeToken(TOKEN.id), *more, author=author)
+
+    run_without_faults(scenario)
+
+
+def test_of_two_administrators_who_resign_at_once_one_stays() -> None:
+    """Each change alone is harmless, and each reaches another node."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await change_access(cluster, "n1", *USERS)
+        outcomes = await asyncio.gather(
+            *(
+                change_access(cluster, through, RevokeToken(it.id), author=Author(user=it.user, token_id=it.id))
+                for through, it in (("n2", TOKEN), ("n3", ROOT_TOKEN))
+            ),
+            return_exceptions=True,
+        )
+        assert sum(isinstance(each, ChangeRefused) for each in outcomes) == len(cluster.topology.access.tokens) == 1
 
     run_without_faults(scenario)
 

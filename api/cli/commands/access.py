@@ -258,7 +258,7 @@ def change(
             if not if_exists:
                 raise
             what = str(missing)  # the deletion is still sent, because the node that was asked may be behind
-        changed = client.admin.change_access(operation, require_separator=require_separator)
+        changed = client.admin.change_access(operation, require_separator=require_separator, force=force)
     show_change(options, what, changed)
 
 
@@ -272,9 +272,9 @@ def show_change(options: ClientOptions, what: str, changed: "AccessChange") -> N
 def check_change(client: "Client", operation: "AccessOperation", *, force: bool) -> None:
     """Raises CommandFailed if the operation names something that does not exist, or locks the administrators out.
 
-    Nodes accept both: a change must be repeatable, and applications may revoke the last token on purpose.
+    Nodes accept the first, because a change must be repeatable. Nodes of 0.12.0 also accept the second.
     """
-    from ringhold.ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
+    from ringhold.ring.access import ADMIN_ROLE, LOCKOUT, DeleteRole, DeleteUser, RevokeToken, User
 
     access = client.admin.list_access()
     match operation:
@@ -287,25 +287,18 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
         case RevokeToken(token_id) if all(token.id != token_id for token in access.tokens):
             raise CommandFailed(f"there is no token with the id {token_id}; `ringhold token list` shows the ids")
     if not force and takes_last_admin_token(access, operation, now_ms=int(time.time() * 1000)):
-        raise CommandFailed(
-            "no administrator would have a valid token afterwards, so nobody could change the rules without a "
-            "certificate. Create another one first with `ringhold token create`, or add --force"
-        )
+        raise CommandFailed(f"{LOCKOUT} (--force)")
 
 
 def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
     """Whether an unexpired token has the `admin` permission before the operation, and none after it."""
-    from ringhold.ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
+    from ringhold.ring.access import InvalidAccessRules
 
-    def has_admin_token(rules: AccessRules) -> bool:
-        permissions = rules.permissions()
-        return any(permissions[token.user].allows(Right.ADMIN) for token in rules.tokens)
+    from ...client._core.access import rules_of
 
-    valid = [each for each in access.tokens if not 0 < each.expires_at_ms <= now_ms]
-    tokens = tuple(Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user) for each in valid)  # an id begins a hash
-    before = AccessRules(access.users, access.roles, tokens)
+    before = rules_of(access)
     try:
-        return has_admin_token(before) and not has_admin_token(before.changed([operation]))
+        return before.has_admin_token(now_ms) and not before.changed([operation]).has_admin_token(now_ms)
     except InvalidAccessRules:
         return False  # the cluster refuses the change, and says why
 

@@ -133,7 +133,7 @@ def rebuild_index(
     """Rebuild an index online, then switch queries to the new one.
 
     The new index uses the latest rules, and keeps each part of the definition that no option changes. If the build
-    fails, the old index stays in use, and a command that waits exits with 1.
+    fails, the old index stays as it is, and a command that waits exits with 1.
     """
     if cancel and (fields or prefix is not None or unique is not None or filter is not None or wait):
         raise UsageError("--cancel takes none of --field, --prefix, --unique, --filter and --wait")
@@ -169,7 +169,7 @@ def drop_index(
     with options.connect() as client:
         check_declared(client, name)
         if not yes:
-            confirm_or_fail(f"Drop the index {name}? Its queries will find nothing.", "nothing was dropped")
+            confirm_or_fail(f"Drop the index {name}? Its queries will fail.", "nothing was dropped")
         client.drop_index(name, wait=False)
         remaining = definition_of(client, name)
         if wait and remaining is not None and remaining.state == "DROPPING":

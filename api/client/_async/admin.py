@@ -263,7 +263,11 @@ class AsyncAdmin:
         return access_list_of(await self._run(self._core.bulk_read(ListAccessRequest(), timeout)))
 
     async def change_access(
-        self, *operations: AccessOperation, require_separator: bool = True, timeout: Duration | None = None
+        self,
+        *operations: AccessOperation,
+        require_separator: bool = True,
+        force: bool = False,
+        timeout: Duration | None = None,
     ) -> AccessChange:
         """Atomically creates, replaces and deletes users, roles and tokens.
 
@@ -274,8 +278,12 @@ class AsyncAdmin:
 
         Raises InvalidRequest if a role has a key prefix that ends in a letter or digit, because `tenant1` would also
         cover `tenant10`. To grant such a prefix, pass `require_separator=False`.
+
+        Raises ChangeRefused if no administrator would have a valid token afterwards, unless you authenticate with a
+        certificate or pass `force=True`.
         """
         request = change_access_request(operations)
+        request.force = check_bool("force", force)
         if check_bool("require_separator", require_separator):
             check_separators(operations, worded(python="pass require_separator=False", command="add --no-separator"))
         return await self._run(self._core.change_access(request, timeout))

@@ -7,7 +7,17 @@ from hashlib import sha256
 from ringhold.core.host.real_time import real_time_s
 from ringhold.core.language.arguments import check_seconds, check_str, wrong_type
 from ringhold.core.wire.access import carried_operations_of, grants_of, message_of, role_of
-from ringhold.ring.access import KEY_PERMISSIONS, AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+from ringhold.ring.access import (
+    HASH_BYTES,
+    KEY_PERMISSIONS,
+    AccessOperation,
+    AccessRules,
+    Grant,
+    InvalidAccessRules,
+    Role,
+    Token,
+    User,
+)
 
 from ...errors import InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1 import auth_pb2
@@ -137,3 +147,12 @@ def access_list_of(answer: auth_pb2.ListAccessResponse) -> AccessList:
             TokenDescription(token.id, token.user, token.expires_at_ms, token.description) for token in answer.tokens
         ),
     )
+
+
+def rules_of(access: AccessList) -> AccessRules:
+    """The listed rules, to try a change on. Nodes list only the first bytes of a hash, so zeros fill the rest."""
+    tokens = (
+        Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user, each.expires_at_ms, each.description)
+        for each in access.tokens
+    )
+    return AccessRules().changed([*access.roles, *access.users, *tokens])

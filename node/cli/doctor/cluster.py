@@ -212,7 +212,7 @@ def check_index_rules(client: Client) -> Iterator[Finding]:
         return
     for index in indexes:
         if text := outdated_text(index):
-            advice = "Run `ringhold index rebuild NAME`. The index serves meanwhile."
+            advice = "Run `ringhold index rebuild NAME`." + " The index serves meanwhile." * (index.state == "READY")
             if changed_zones((index.filter or "", *index.fields)):  # a plain rebuild keeps the stored transitions
                 advice = "Run `ringhold index rebuild NAME` with its `--field` and `--filter` options, zones by name."
             # The index answers as it always has, so a mere upgrade must not change the exit code.

@@ -19,10 +19,10 @@ from ringhold.api.proto.ringhold.v1 import auth_pb2
 from ringhold.core.wire.access import operations_of, rules_message
 from ringhold.gossip.core.member import Member
 from ringhold.ring import changes
-from ringhold.ring.access import AccessOperation, EndSession, Right
+from ringhold.ring.access import LOCKOUT, AccessOperation, AccessRules, EndSession, Right
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, Topology
 
-from ...base.runtime.clock import Clock
+from ...base.runtime.clock import Clock, wall_clock_ms
 from ...cluster.membership.topology_follower import wait_until_adopted
 from ...requests.router.router import LeaderAttempt, Router
 from ..rebalance.authors import check_author
@@ -44,12 +44,14 @@ class AccessCommands:
         router: Router,
         members: Callable[[], Sequence[Member]],
         clock: Clock,
+        tls_client_auth: bool,
     ) -> None:
         self._topology_changes = topology_changes
         self._topology = topology
         self._router = router
         self._members = members
         self._clock = clock
+        self._tls_client_auth = tls_client_auth
         self._sign_outs_paid_at: dict[str, float] = {}
         """A leaky bucket for each user: the time at which its earlier sign-outs stop counting."""
 
@@ -72,9 +74,7 @@ class AccessCommands:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
             return (await leader.send(forwarded)).change_access.epoch
 
-        epoch = await self._router.call_leader(
-            SYSTEM_GROUP, deadline, lambda _: self._commit(operations, author), forward
-        )
+        epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, lambda _: self._commit(request, author), forward)
         unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
 
@@ -113,21 +113,33 @@ class AccessCommands:
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the change can't be decoded") from error
         author = request.change_access.author if request.change_access.HasField("author") else None
-        return Reply(change_access=ChangeAccessReply(epoch=await self._commit(operations_of(change), author)))
+        return Reply(change_access=ChangeAccessReply(epoch=await self._commit(change, author)))
 
-    async def _commit(self, operations: Sequence[AccessOperation], author: Author | None) -> int:
+    async def _commit(self, request: auth_pb2.ChangeAccessRequest, author: Author | None) -> int:
         """Return the epoch that has the change. Raises NotLeader, AccessDenied, ChangeRefused and Unavailable."""
+        operations = operations_of(request)
 
         def change(before: Topology) -> Topology:
             after = changes.change_access(before, operations)
             # `after is before` if nothing differs. That may retry a change that revoked its author's permissions.
-            if after is not before and not (author is not None and is_sign_out(operations, author)):
+            if after is not before and author is not None and not is_sign_out(operations, author):
                 check_author(author, Right.ADMIN, before.access)
+                if not request.force:
+                    self._check_no_lockout(after.access, author)
             return after
 
         with errors_for_clients():
             _, committed = await self._topology_changes.commit(change)
         return committed.epoch
+
+    def _check_no_lockout(self, rules: AccessRules, author: Author) -> None:
+        """Raises ChangeRefused if no token could change these rules again. A cluster may rely on certificates instead.
+
+        Only the leader can check that, because two changes that are harmless alone may lock everybody out together.
+        """
+        uses_certificate = not author.token_id if author.user else self._tls_client_auth
+        if rules.users and not uses_certificate and not rules.has_admin_token(wall_clock_ms()):
+            raise error_for(Reason.CHANGE_REFUSED, LOCKOUT)
 
 
 def is_sign_out(operations: Sequence[AccessOperation], author: Author) -> bool:

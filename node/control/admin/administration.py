@@ -29,7 +29,12 @@ class Administration:
         settings, store, clock, cache = context.settings, context.topology_store, context.clock, router.leader_cache
         changes = rebalancing.topology_changes
         self.access_commands = AccessCommands(
-            topology_changes=changes, topology=lambda: store.topology, router=router, members=members, clock=clock
+            topology_changes=changes,
+            topology=lambda: store.topology,
+            router=router,
+            members=members,
+            clock=clock,
+            tls_client_auth=settings.tls_client_auth,
         )
         self.descriptions = descriptions = DescriptionCollector(
             describe=describe, router=router, timeout_factor=settings.timeout_factor

@@ -203,7 +203,7 @@ def test_the_rules_survive_a_restart(tmp_path: Path) -> None:
         with Client([node.grpc], token=token) as client:
             (known,) = client.admin.list_access().tokens
             assert token not in repr(client)
-            client.admin.change_access(RevokeToken(known.id), User("other", ("admin",)))
+            client.admin.change_access(RevokeToken(known.id), User("other", ("admin",)), force=True)
             with pytest.raises(AccessDenied):
                 client.admin.status()
 

@@ -15,7 +15,7 @@ from support.console import PlainBrowser, Shown
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 
-from ringhold import Client, Grant, Right, Role
+from ringhold import Client, DeleteRole, DeleteUser, Grant, Right, RingholdError, Role, User
 from ringhold.api.client import Set
 from ringhold.api.limits import MIB
 from ringhold.node.server.console.site import ROUTES
@@ -307,6 +307,48 @@ def test_a_user_or_a_role_is_replaced_only_after_a_question(served: Served) -> N
         assert served.client.admin.list_access() == before
         assert browser.post("access", name="rita", replace="on", **fields | other).status == 303
         assert served.client.admin.list_access() != before
+
+
+def test_a_session_keeps_the_permission_admin(served: Served) -> None:
+    """It may change its own role in any other way, and also take `admin` from it if another role gives that."""
+    admin = served.client.admin
+    admin.change_access(Role("deputies", (Grant(Right.ADMIN),)))
+    served.tokens["deputy"] = admin.create_user("deputy", roles=["deputies"])
+    browser, form = served.browser("deputy"), {"action": "put_role", "name": "deputies", "replace": "on"}
+    refused = browser.post("access", **form, rights="read")
+    assert ("does not take the permission admin" in refused.text, "was made" in refused.text) == (True, False)
+    assert browser.post("access", **form, rights="admin read").status == 303
+    admin.change_access(User("deputy", ("deputies", "admin")))
+    assert browser.post("access", **form, rights="read").status == 303
+    admin.change_access(DeleteUser("deputy"), DeleteRole("deputies"))
+
+
+def test_a_page_says_truly_what_a_form_has_done(served: Served) -> None:
+    """Also if there was nothing to do, or if the page that follows is refused."""
+    browser = served.browser()
+
+    def said(path: str, **fields: object) -> str:
+        return browser.ask("GET", browser.post(path, **fields).headers["Location"]).text
+
+    for action in ("delete_user", "delete_role", "revoke_token"):
+        assert "already gone" in said("access", action=action, name="none")
+    for path in ("indexes/drop", "record/delete"):
+        assert "already gone" in said(path, name="none", key="none", version=1)
+    assert "Nothing was changed" in said("access", action="put_user", name="nobody")
+    assert (
+        "The role a can't be deleted while user ann has it"
+        in browser.post("access", action="delete_role", name="a").text
+    )
+    served.client.set_many({"twin/1": '{"name": "Ann"}', "twin/2": '{"name": "Ann"}'})
+    served.client.create_index("names", prefix="twin/", fields=["name"])
+    assert "The old index serves queries" in said("indexes/rebuild", name="names")
+    with pytest.raises(RingholdError, match="twins"):
+        served.client.create_index("twins", prefix="twin/", fields=["name"], unique=True)
+    assert "It answers no query until" in said("indexes/rebuild", name="twins")
+    for name in ("names", "twins"):
+        assert "The index was dropped" in said("indexes/drop", name=name)
+    shown = served.browser("nobody").get("record", key="a/k", done="saved").text
+    assert "The record was saved. This page can't be shown: user nobody" in shown
 
 
 def test_an_error_page_leads_to_another_page(served: Served) -> None:

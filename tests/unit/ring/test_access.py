@@ -53,7 +53,7 @@ def test_a_right_holds_for_a_prefix() -> None:
     [
         ([DeleteUser("root"), User("shop")], "at least one user must have the role admin"),
         ([User("shop", ("orders",))], "the role orders, which does not exist"),
-        ([Role("orders"), User("shop", ("orders",)), DeleteRole("orders")], "the role orders, which does not exist"),
+        ([Role("orders"), User("shop", ("orders",)), DeleteRole("orders")], "orders can't be deleted while user shop"),
         ([Role("admin")], "the role admin can't be changed"),
         ([Token(b"x" * 32, "shop")], "there is no user shop"),
         ([User("two words")], "is not a valid name"),
@@ -119,3 +119,10 @@ def test_permissions_are_linear_in_the_size_of_the_rules() -> None:
     assert permissions["a"].prefixes is permissions["b"].prefixes
     assert (permissions["b"].user, len(permissions["b"].prefixes[Right.READ])) == ("b", 1_000)
     assert (list(permissions), permissions.get("c")) == (["a", "b", "root"], None)
+
+
+def test_a_role_can_be_deleted_together_with_its_use() -> None:
+    """In any order, and it can be deleted and created again while a user has it."""
+    used = rules(Role("orders"), User("shop", ("orders",)))
+    assert used.changed([DeleteRole("orders"), User("shop")]) == rules(User("shop"))
+    assert used.changed([DeleteRole("orders"), Role("orders")]) == used

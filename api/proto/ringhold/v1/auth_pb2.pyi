@@ -137,10 +137,12 @@ class ListAccessResponse(_message.Message):
     def __init__(self, users: _Optional[_Iterable[_Union[User, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[Role, _Mapping]]] = ..., tokens: _Optional[_Iterable[_Union[Token, _Mapping]]] = ...) -> None: ...
 
 class ChangeAccessRequest(_message.Message):
-    __slots__ = ("operations",)
+    __slots__ = ("operations", "force")
     OPERATIONS_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     operations: _containers.RepeatedCompositeFieldContainer[AccessOperation]
-    def __init__(self, operations: _Optional[_Iterable[_Union[AccessOperation, _Mapping]]] = ...) -> None: ...
+    force: bool
+    def __init__(self, operations: _Optional[_Iterable[_Union[AccessOperation, _Mapping]]] = ..., force: bool = ...) -> None: ...
 
 class ChangeAccessResponse(_message.Message):
     __slots__ = ("epoch", "unconfirmed_nodes")

@@ -1,7 +1,6 @@
 """The page that lists and changes users, roles and tokens."""
 
 import re
-from collections.abc import Sequence
 from typing import Final
 
 from aiohttp import web
@@ -17,13 +16,17 @@ from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2
 from ringhold.api.views.grants import parse_grants
 from ringhold.core.text.durations import parse_ttl
+from ringhold.core.wire.access import role_of
 from ringhold.ring.access import (
+    ADMIN_ROLE,
     TOKEN_ID_CHARACTERS,
     AccessOperation,
     DeleteRole,
     DeleteUser,
+    Grant,
     InvalidAccessRules,
     RevokeToken,
+    Right,
     Role,
     Token,
     User,
@@ -41,7 +44,7 @@ TOKEN_COOKIE_S = 60
 TOKEN_ID = f"[0-9a-f]{{{TOKEN_ID_CHARACTERS}}}"
 
 
-async def list_access(visit: Visit, replacement: tuple[AccessOperation, AccessOperation] | None = None) -> RenderedPage:
+async def list_access(visit: Visit, replacement: tuple[object, AccessOperation] | None = None) -> RenderedPage:
     """List the first ROWS_MAX users, roles and tokens whose names contain the form field `find`.
 
     With `replacement`, the page asks whether the first, a user or a role, is to be replaced by the second.
@@ -85,27 +88,35 @@ def operation_in_form(visit: Visit, token: str) -> AccessOperation:
             raise malformed("the form has no known action")
 
 
-def check_stays_signed_in(visit: Visit, operation: AccessOperation) -> None:
-    """Raises ChangeRefused if the change could leave the cluster without an administrator who has a token."""
+def check_stays_signed_in(visit: Visit, operation: AccessOperation, rules: auth_pb2.ListAccessResponse) -> None:
+    """Raises ChangeRefused if the session could lose this page by the change."""
     if visit.permissions is None:
         raise error_for(Reason.CHANGE_REFUSED, f"create the first user with: {visit.context.first_user_command}")
-    is_own_user = isinstance(operation, User | DeleteUser) and operation.name == visit.permissions.user
+    own_name = visit.permissions.user
+    is_own_user = isinstance(operation, User | DeleteUser) and operation.name == own_name
     if is_own_user or operation == RevokeToken(token_id(visit.call.caller)):
         raise error_for(Reason.CHANGE_REFUSED, "the console does not change the user or the token of its own session")
+    if isinstance(operation, Role):
+        held = {name for user in rules.users if user.name == own_name for name in user.roles}
+        roles = {role.name: role for role in (ADMIN_ROLE, *(role_of(it) for it in rules.roles if it.name in held))}
+        roles[operation.name] = operation
+        if not any(Grant(Right.ADMIN) in roles[name].grants for name in held):
+            raise error_for(
+                Reason.CHANGE_REFUSED, "the console does not take the permission admin from its own session"
+            )
 
 
-async def replaced_by(visit: Visit, operation: AccessOperation) -> User | Role | None:
-    """The user or the role that the operation would overwrite with something else."""
-    if not isinstance(operation, User | Role):
-        return None
-    answer = await visit.run(auth_pb2.ListAccessRequest())
-    named = auth_pb2.ListAccessResponse(
-        users=[user for user in answer.users if user.name == operation.name],
-        roles=[role for role in answer.roles if role.name == operation.name],
-    )
-    listed = access_list_of(named)
-    namesakes: Sequence[User | Role] = listed.users if isinstance(operation, User) else listed.roles
-    return next((each for each in namesakes if each != operation), None)
+def subject_of(operation: AccessOperation, rules: auth_pb2.ListAccessResponse) -> object:
+    """The user, the role or the token that the operation names, as it is now. None if there is none."""
+    match operation:
+        case User(name) | DeleteUser(name):
+            return next((User(name, tuple(each.roles)) for each in rules.users if each.name == name), None)
+        case Role(name) | DeleteRole(name):
+            return next((role_of(each) for each in rules.roles if each.name == name), None)
+        case RevokeToken(revoked):
+            return next((each for each in rules.tokens if each.id == revoked), None)
+        case _:
+            return None
 
 
 async def change_access(visit: Visit) -> RenderedPage | web.Response:
@@ -117,13 +128,20 @@ async def change_access(visit: Visit) -> RenderedPage | web.Response:
             raise error_for(Reason.CHANGE_INVALID, str(error)) from error
         if not visit.text("no_separator"):
             check_separators((operation,), 'tick "No separator"')
-        check_stays_signed_in(visit, operation)
-        if not visit.text("replace") and (replaced := await replaced_by(visit, operation)):
-            return await list_access(visit, replacement=(replaced, operation))
+        rules = await visit.run(auth_pb2.ListAccessRequest())
+        check_stays_signed_in(visit, operation, rules)
+        present = subject_of(operation, rules)
+        if isinstance(operation, User | Role) and present not in (None, operation) and not visit.text("replace"):
+            return await list_access(visit, replacement=(present, operation))
+        # It is sent even if it seems to change nothing, because this node may be behind.
         answer = await visit.run(change_access_request((operation,)))
         if isinstance(operation, Token):
             return lead_to_token(visit, operation.id, token)
-        return visit.redirect(link("access", done="unconfirmed" if answer.unconfirmed_nodes else "changed"))
+        if present is None and not isinstance(operation, User | Role):
+            done = "gone"
+        else:
+            done = "unchanged" if present == operation else "unconfirmed" if answer.unconfirmed_nodes else "changed"
+        return visit.redirect(link("access", done=done))
     return await list_access(visit)
 
 

@@ -127,13 +127,14 @@ async def create_index(visit: Visit) -> RenderedPage | web.Response:
 
 
 async def drop_index(visit: Visit) -> web.Response:
-    await visit.run(indexes_pb2.DropIndexRequest(name=visit.text("name")))
-    return visit.redirect(link("indexes", done="dropped"))
+    response = await visit.run(indexes_pb2.DropIndexRequest(name=visit.text("name")))
+    return visit.redirect(link("indexes", done="dropped" if response.existed else "gone"))
 
 
 async def rebuild_index(visit: Visit) -> web.Response:
-    await visit.run(indexes_pb2.RebuildIndexRequest(name=visit.text("name")))
-    return visit.redirect(link("indexes", done="rebuilding"))
+    response = await visit.run(indexes_pb2.RebuildIndexRequest(name=visit.text("name")))
+    is_serving = declared_index_of(response.index).state == "READY"
+    return visit.redirect(link("indexes", done="rebuilding" if is_serving else "building"))
 
 
 async def cancel_rebuild(visit: Visit) -> web.Response:

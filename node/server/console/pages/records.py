@@ -196,6 +196,8 @@ async def delete(visit: Visit) -> RenderedPage | web.Response:
     try:
         await visit.run(kv_pb2.DeleteRequest(key=visit.key(), condition={"version": visit.number("version")}))
     except ConditionNotMet as error:
+        if error.details["current_version"] == "0":
+            return visit.redirect(link("record", key=visit.text("key"), done="gone"))
         visit.error = error_for(error.reason, "nothing was deleted, because the record has changed meanwhile")
         return await show(visit)
     return visit.redirect(link("record", key=visit.text("key"), done="deleted"))
