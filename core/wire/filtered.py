@@ -5,7 +5,7 @@ does anything else.
 """
 
 from copy import copy
-from typing import TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from ...api.errors import InvalidRequest, Reason
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -13,6 +13,11 @@ from ..language.indexes.selections import require_select
 
 Filterable: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 Request = TypeVar("Request", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
+
+
+def selection_in(request: Any) -> Any:
+    """The message that has the filter: the request, its `criteria`, or the `query` of DeleteMatches."""
+    return request.query if isinstance(request, kv_pb2.DeleteMatchesRequest) else getattr(request, "criteria", request)
 
 
 def set_filter(request: Filterable, text: str) -> None:

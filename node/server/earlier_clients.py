@@ -1,4 +1,4 @@
-"""Wraps handlers for the Python clients up to 0.11.0, which applications still run while the nodes are upgraded.
+"""Serves the Python clients of earlier releases, which applications still run while the nodes are upgraded.
 
 Each wrapper gets the normal handler and its arguments. See docs/reference/grpc.md, "Releases of clients".
 """
@@ -6,10 +6,26 @@ Each wrapper gets the normal handler and its arguments. See docs/reference/grpc.
 from typing import Any
 
 from ...api.errors import CLIENT_RELEASE_KEY, Reason, error_for
-from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...core.language.documents.patch_names import may_have_misread_names, misread_names
+from ...core.wire.filtered import selection_in
 from ..base.runtime.slices import with_pauses
 from .access.access_control import Handler
+from .access.caller import RELEASES_UP_TO_0_12, Caller
+
+WITH_FILTER = frozenset(
+    {kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest, kv_pb2.DeleteMatchesRequest}
+    | {queries_pb2.QueryRequest, queries_pb2.AggregateRequest, queries_pb2.DeleteByCriteriaRequest}
+    | {queries_pb2.PatchMatchesRequest, queries_pb2.PatchFirstRequest}
+)
+
+
+def set_as_written(request: Any, caller: Caller) -> None:
+    """Up to 0.12.0 a client can't say which filters are those of a collection, so none of its calls borrows."""
+    selection = selection_in(request)
+    may_borrow = selection.filter or isinstance(request, queries_pb2.AggregateRequest)
+    if may_borrow and not selection.HasField("as_written") and caller.is_python_of(RELEASES_UP_TO_0_12):
+        selection.as_written = True
 
 
 async def patch(handler: Handler, request: Any, *arguments: object) -> Any:

@@ -12,6 +12,7 @@ from typing import Any
 
 from ringhold.core.language.filters.arrangements import VALUE_LISTS, Conditions, json_text, with_sorted_values
 from ringhold.core.language.filters.parsing import FILTER_BYTES_MAX, parse_filter, parse_json
+from ringhold.core.wire.filtered import selection_in
 from ringhold.core.wire.page_token import TokenOfOtherQuery
 from ringhold.core.wire.token_envelopes import MARK, Envelope, envelope_in
 from ringhold.ring.feature_levels import TOKEN_ENVELOPES_LEVEL
@@ -25,7 +26,7 @@ def in_any_order(handler: Handler, feature_level: Callable[[], int]) -> Handler:
     """Wrap the handler of a method that has a filter and answers in pages."""
 
     def handle(request: Any, *further: object) -> Awaitable[Any]:
-        text = _with_filter_field(request).filter
+        text = selection_in(request).filter
         is_of_own_client = getattr(request, "stored_format", 0)  # it makes its own envelopes, also for merged pages
         has_order = any(each in text for each in VALUE_LISTS) if is_of_own_client else "[" in text
         if (has_order or request.page_token.startswith(MARK)) and len(text) <= FILTER_BYTES_MAX:
@@ -55,14 +56,9 @@ def in_any_order(handler: Handler, feature_level: Callable[[], int]) -> Handler:
     return handle
 
 
-def _with_filter_field(request: Any) -> Any:
-    """The message that has the filter: the request, its `criteria`, or the `query` of DeleteMatches."""
-    return getattr(request, "criteria", None) or getattr(request, "query", request)
-
-
 def _changed(request: Any, written: Any, token: bytes) -> Any:
     changed = copy(request)  # REST sends its request again for the next page
     changed.page_token = token
-    if (holder := _with_filter_field(changed)).filter:
+    if (holder := selection_in(changed)).filter:
         holder.filter = json_text(written)
     return changed

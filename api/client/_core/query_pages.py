@@ -30,6 +30,7 @@ def criteria_of(
 ) -> queries_pb2.Criteria:
     """Builds the selection of a query. Raises InvalidRequest for a filter that a node would refuse."""
     criteria = queries_pb2.Criteria(prefix=to_bytes("prefix", prefix), allow_scan=check_bool("allow_scan", allow_scan))
+    criteria.as_written = isinstance(filter, wire.CheckedFilter)
     if filter is not None:
         criteria.filter = parse_filter(filter_text(filter)).text
     if hash_tag is not None:
@@ -209,6 +210,7 @@ class QueryPages(Pages):
     def _checksum(self, filter: str) -> bytes:
         selection = queries_pb2.QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
         selection.criteria.ClearField("allow_scan")
+        selection.criteria.ClearField("as_written")
         selection.criteria.filter = filter
         return xxh32_digest(b"query" + selection.SerializeToString(deterministic=True))
 

@@ -291,7 +291,7 @@ def included_fields(projection: Mapping[str, object]) -> list[str]:
 
 
 class CheckedFilter(str):
-    """The text of a filter whose names and types a model has checked. Old records may lack its fields."""
+    """The text of a filter whose names and types a model has checked. The nodes take it `as_written`."""
 
     __slots__ = ()
 
@@ -315,6 +315,7 @@ def with_filter[Filtered: (kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.
 
         if not (parsed := parse_filter(filter_text(given))).is_empty:
             set_filter(request, parsed.text)
+            request.as_written = isinstance(given, CheckedFilter)
     return request
 
 

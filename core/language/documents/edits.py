@@ -19,7 +19,7 @@ from ringhold.api.errors import InvalidRequest, Reason, format_key
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 
-from ..filters.parsing import NAMED_ZONES_MAX, Filter, parse_call_filter
+from ..filters.parsing import NAMED_ZONES_MAX, Filter, parse_filter
 from ..indexes.conversions import NUMBER_CHARACTERS_MAX as CONVERTED_CHARACTERS_MAX
 from ..indexes.conversions import OPERAND_ZONE_REMEDY, ZONE_REMEDY, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
@@ -353,7 +353,7 @@ def element_filter(operand: bytes) -> tuple[Filter, bool]:
     """A REMOVE_WHERE's filter, and whether it tests {"element": x} instead of x's fields. Raises InvalidRequest."""
     first = next(iter(_decode_members(operand)), "")
     is_of_element = first.startswith("$") and first not in LOGICAL_OPERATORS
-    return parse_call_filter((b'{"element":%b}' % operand if is_of_element else operand).decode()), is_of_element
+    return parse_filter((b'{"element":%b}' % operand if is_of_element else operand).decode()).of_call, is_of_element
 
 
 def _invalid(message: str) -> InvalidRequest:

@@ -4,8 +4,6 @@ A *small* filter, of up to 1 KiB, has faster paths.
 """
 
 import json
-import math
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
@@ -85,10 +83,9 @@ _OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 _CONVERSIONS_BY_TYPE: dict[type, Conversion] = {Decimal: Conversion.NUMBER, UUID: Conversion.UUID}
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
 _LATEST = datetime.max.replace(tzinfo=UTC)
-_LOWEST_USUAL = (datetime(1, 1, 3, tzinfo=UTC), Decimal("-1e400"))
-"""The bounds by which collections, also those of 0.12.0, tell usual stored times and numbers from all other values."""
-_RANGE_WITH_HOLE = re.compile(r'\{"\$gt":(-?[0-9][0-9.E+-]*),"\$lt":(-?[0-9][0-9.E+-]*),"\$ne":(-?[0-9][0-9.E+-]*)\}')
-"""How they find the stored numbers that load as a float with other digits: between its neighbors, but not itself."""
+HAS_OFFSET = '{"$date":"0001-01-03T00:00:00Z"}'
+"""Collections find the stored times without an offset as those that are not above this operand. So in a filter that has
+it, such a time is a miss. A gateway respells it for all other callers (borrowed_readings.py)."""
 encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
@@ -104,7 +101,7 @@ class Filter:
     has_pattern: bool = field(default=False, compare=False, repr=False)
     equality: Equality | None = field(default=None, compare=False, repr=False)
     names_needing_offset: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
-    """The top-level fields in which a time without an offset may be an error. Only `parse_call_filter` sets them."""
+    """The top-level fields in which a time without an offset may be an error. Only `of_call` has any."""
 
     @cached_property
     def test(self) -> Test:
@@ -120,21 +117,12 @@ class Filter:
         return cautious(test, self.names_needing_offset) if self.names_needing_offset else test
 
     @cached_property
-    def asks_for_stored_forms(self) -> bool:
-        """Whether a collection looks for values that its model would not write. Such a filter means what it says."""
-        for found in _RANGE_WITH_HOLE.findall(self.text):
-            low, high, hole = map(float, found)
-            if (low, high) == (math.nextafter(hole, -math.inf), math.nextafter(hole, math.inf)):
-                return True
-        return any(each.value in _LOWEST_USUAL for _, each in operands_in(self.root))
-
-    @cached_property
     def open_paths(self) -> Mapping[Path, set[Conversion]]:
         """The paths that are compared with a plain number (NUMBER), or with a time without a zone (DATETIME)."""
         if (equality := self.equality) is not None:  # as below, for the many lookups
             return {(equality.field,): {Conversion.NUMBER}} if type(equality.value) is int else {}
         found: dict[Path, set[Conversion]] = {}
-        for path, each in () if self.asks_for_stored_forms else operands_in(self.root):
+        for path, each in operands_in(self.root):
             if each.is_time_without_zone or (each.conversion is None and type(each.value) in (int, Decimal)):
                 found.setdefault(path, set()).add(each.conversion or Conversion.NUMBER)
         return found
@@ -224,7 +212,7 @@ def parse_filter(text: str) -> Filter:
 def parse_call_filter(text: str) -> Filter:
     """Parses the filter of a call, as opposed to that of an index, for a node that tests records with it."""
     parsed = parse_filter(text)
-    return parsed.of_call if '"$date"' in parsed.text else parsed
+    return parsed.of_call if '"$date"' in parsed.text and HAS_OFFSET not in parsed.text else parsed
 
 
 def _parse(text: str) -> Filter:

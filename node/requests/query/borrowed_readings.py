@@ -2,7 +2,8 @@
 
 A call *borrows* two things: `:number`, for numeric operands and measures, and the zone of times without an offset. Only
 ready indexes without a filter lend, and only if they agree. The gateway rewrites the request once, so that planners and
-leaders see an ordinary one that names its readings. See docs/internals/query-execution.md.
+leaders see an ordinary one that names its readings. A request with `as_written` borrows nothing.
+See docs/internals/query-execution.md.
 
 A page token is bound to the rewritten request, and so keeps its readings without storing them: a later page tries the
 likely ones until the token fits. A refused token has no effect. The same holds for the request id of a PatchFirst.
@@ -14,13 +15,14 @@ from copy import copy
 from dataclasses import replace
 from functools import cached_property
 from itertools import islice
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ringhold.api.errors import InvalidRequest, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.core.language.aggregates.aggregations import Field, Function, check_sizes
 from ringhold.core.language.filters.conditions import paths_of
-from ringhold.core.language.filters.parsing import parse_filter
+from ringhold.core.language.filters.parsing import HAS_OFFSET, parse_filter
 from ringhold.core.language.filters.readings import FieldReading, Readings, with_readings
 from ringhold.core.language.indexes.conversions import Conversion
 from ringhold.core.language.indexes.index_definitions import FIRST_RULES
@@ -28,6 +30,7 @@ from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.indexes.time_zones import TimeZone, are_alike
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.values.paths import Path, position_of
+from ringhold.core.wire.filtered import selection_in
 from ringhold.core.wire.page_token import TokenOfOtherQuery
 from ringhold.node.state.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.state.statemachine.query_spec import NO_INDEX, PageLimits, QuerySpec, Source
@@ -61,7 +64,7 @@ class Borrower:
 
     def __init__(self, request: Any) -> None:
         self.request = request
-        self.selection = _selection_in(request)
+        self.selection = selection_in(request)
         """The part of the request that has its filter."""
         self.filter = parse_filter(self.selection.filter or "{}")
         self.open: Mapping[Path, set[Conversion]] = self.filter.open_paths
@@ -71,10 +74,6 @@ class Borrower:
     def _with_open_fields(self, request: queries_pb2.AggregateRequest) -> Mapping[Path, set[Conversion]]:
         aggregation = request.aggregation
         check_sizes(len(aggregation.group_by), len(aggregation.measures))
-        if any(each.as_text for each in aggregation.measures):  # a model has decided how the fields are read
-            return {}
-        if self.filter.asks_for_stored_forms or parse_filter(aggregation.refuse_if or "{}").asks_for_stored_forms:
-            return {}
         found = defaultdict(set, {path: set(each) for path, each in self.open.items()})
         for field in map(Field.parse, [*aggregation.group_by, *(each.field for each in aggregation.measures)]):
             if field.stored.zone is None and field.stored.conversion in (None, Conversion.DATETIME):
@@ -87,7 +86,7 @@ class Borrower:
             return self.request
         request = copy(self.request)
         if not self.filter.open_paths.keys().isdisjoint(readings):
-            _selection_in(request).filter = self._filter_with(readings)
+            selection_in(request).filter = self._filter_with(readings)
         if isinstance(request, queries_pb2.AggregateRequest):
             aggregation = request.aggregation
             aggregation.group_by[:] = [_field_with(each, readings, None) for each in aggregation.group_by]
@@ -170,9 +169,11 @@ class Lenders:
         self, request: Request, call: Callable[[Request], Awaitable[Response]], deadline: float
     ) -> Awaitable[Response]:
         """Return what `call` answers to the rewritten request. Raises InvalidRequest, and as `ScatterGather.gather`."""
-        borrower = Borrower(request)
-        if not borrower.open:
+        if selection_in(request).as_written:
             return call(request)
+        borrower = Borrower(_without_probe(request))
+        if not borrower.open:
+            return call(borrower.request)
         if getattr(request, "page_token", b""):
             return self._continue(borrower, call, deadline)
         return self._begin(borrower, call, deadline)
@@ -279,10 +280,16 @@ class Lenders:
             return None
 
 
-def _selection_in(request: Any) -> Any:
-    if isinstance(request, kv_pb2.DeleteMatchesRequest):
-        return request.query
-    return getattr(request, "criteria", request)
+def _without_probe(request: Any) -> Any:
+    """Respells the operand HAS_OFFSET, by which a filter would take a time without an offset for a miss."""
+    holders: list[tuple[Callable[[Any], Any], str]] = [(selection_in, "filter")]
+    if isinstance(request, queries_pb2.AggregateRequest):
+        holders.append((attrgetter("aggregation"), "refuse_if"))
+    for holder_in, name in holders:
+        if HAS_OFFSET in (text := parse_filter(getattr(holder_in(request), name) or "{}").text):
+            request = copy(request)
+            setattr(holder_in(request), name, text.replace(HAS_OFFSET, HAS_OFFSET.replace("Z", "+00:00")))
+    return request
 
 
 def _is_of_other_request(error: RingholdError) -> bool:

@@ -14,6 +14,7 @@ PROXY_HEADERS = frozenset({"forwarded", "x-forwarded-for", "x-forwarded-host", "
 """Headers that a proxy adds to a request. The connection then says nothing about who has sent it."""
 
 RELEASES_UP_TO_0_11 = frozenset(f"0.{minor}.0" for minor in range(4, 12))
+RELEASES_UP_TO_0_12 = RELEASES_UP_TO_0_11 | {"0.12.0"}
 
 
 class Caller(msgspec.Struct):
@@ -62,12 +63,11 @@ class Caller(msgspec.Struct):
         """Whether this is a gRPC client other than Ringhold's own, which may not try another node after a refusal."""
         return self.is_grpc and not self.release
 
-    @property
-    def is_python_up_to_0_11(self) -> bool:
-        """Whether this is Ringhold's own client of 0.4.0 to 0.11.0. Other languages name the release of their files."""
+    def is_python_of(self, releases: frozenset[str]) -> bool:
+        """Whether this is Ringhold's own client of such a release. Other languages name the release of their files."""
         headers = dict(self.headers)
         is_python = str(headers.get("user-agent", "grpc-python")).startswith("grpc-python")
-        return is_python and headers.get(CLIENT_RELEASE_KEY) in RELEASES_UP_TO_0_11
+        return is_python and headers.get(CLIENT_RELEASE_KEY) in releases
 
 
 def peer_address(host: str, port: int) -> str:

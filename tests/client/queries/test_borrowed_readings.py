@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
+import msgspec
 import pydantic
 import pytest
 from model.cluster import ModelCluster, client_of, replaced
@@ -17,12 +18,13 @@ from support.virtual_time import virtual_time
 from ringhold import Codec, Conflict, InvalidRequest, ModelMismatch, Set
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.api.proto.ringhold.v1 import queries_pb2
-from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest, QueryRequest
 from ringhold.node.requests.query.borrowed_readings import Lenders
 from ringhold.node.requests.query.planning.plans import KnownCatalog
 
 pytestmark = pytest.mark.long
 
+OLD_CLIENT = (("ringhold-client-release", "0.12.0"),)
 NOON = datetime(2026, 6, 1, 12, tzinfo=UTC)
 RECORDS = {
     "cheap": {"price": "9.50", "at": "2026-06-01T13:30:00", "shop": 1, "code": "c"},
@@ -48,14 +50,14 @@ async def one_node():
     assert not cluster.failures, cluster.failures
 
 
-async def send(cluster, request):
+async def send(cluster, request, metadata=()):
     """Calls the service Queries as a plain gRPC client does."""
     name = type(request).__name__.removesuffix("Request")
     channel = cluster._open_channel(next(iter(cluster._machines)))
     call = channel.unary_unary(
         f"/ringhold.v1.Queries/{name}", bytes, getattr(queries_pb2, f"{name}Response").FromString
     )
-    return await call(request.SerializeToString(), 10, ())
+    return await call(request.SerializeToString(), 10, metadata)
 
 
 async def filled(client, prefix="r/", *fields, records=RECORDS):
@@ -358,3 +360,59 @@ async def test_the_index_of_another_program_changes_no_result_of_a_model():
             assert await offers.query({"price": 5}, allow_scan=True).delete() == 1
             await plain.set_many(records)
         assert await keys_of(plain.query({"price": {"$gt": 4, "$lt": 6, "$ne": 5.5}})) == [b"a", b"b"]
+
+
+class Stock(msgspec.Struct):
+    n: int
+    shop: int = 1
+
+
+@virtual_time
+async def test_no_call_of_a_model_borrows():
+    """A struct can't load "5", so a call that selected it would raise, or count or change one record too many."""
+    records = {"a": {"n": "5", "shop": 1}, "b": {"n": 5, "shop": 1}}
+    async with client_of(3, page_examined_max=1) as client:
+        plain = await filled(client, "r/", "n:number", "shop", records=records)
+        view, wanted = plain.with_codec(Codec.json(Stock)), {"n": 5}
+        assert await plain.query(wanted).count() == 2
+        assert await keys_of(view.find("r_1", 1, filter=wanted)) == [b"b"]
+        assert await view.count_matches("r_1", 1, filter=wanted) == 1
+        assert await view.delete_matches("r_1", 1, filter=wanted, dry_run=True) == 1
+        for stocks in (view, client.collection(Stock, prefix="r/")):
+            query = stocks.query(wanted, allow_scan=True)
+            assert await keys_of(query) == await keys_of(stocks.scan(filter=wanted)) == [b"b"]
+            assert await stocks.transaction(lambda it: keys_of(it.query(wanted, allow_scan=True))) == [b"b"]
+            assert (await query.count(), await stocks.count(filter=wanted)) == (1, 1)
+            assert (await query.aggregate({"sum": {"$sum": "n"}}))["sum"] == 5
+            total = await stocks.query(allow_scan=True).aggregate({"sum": {"$sum": "n"}}, skip_invalid=True)
+            assert total["sum"] == 5
+            assert await query.patch({"shop": 2}) == 1
+            assert await stocks.delete_range(prefix="", filter=wanted, dry_run=True) == 1
+            assert await query.delete() == 1
+            await plain.set_many(records)
+
+
+@virtual_time
+async def test_the_operands_of_collections_mean_nothing_special_to_other_callers():
+    async with client_of() as client:
+        view = await filled(client, "r/", "price:number")
+        assert await view.query({"price": {"$gte": Decimal("-1e400"), "$gt": 10}}).count() == 2
+        assert await view.query('{"price": {"$gte": -1e400}}').count() == 3
+        with pytest.raises(InvalidRequest, match="without an offset"):
+            await view.count(filter={"at": {"$not": {"$gte": {"$date": "0001-01-03T00:00:00Z"}}}})
+
+
+@virtual_time
+async def test_a_python_client_that_cannot_name_its_collections_borrows_nothing():
+    without_offset = {"at": {"$not": {"$gte": {"$date": "0001-01-03T00:00:00Z"}}}}
+    async with one_node() as (cluster, client):
+        await filled(client, "r/", "price:number", "at:datetime:zone=UTC")
+
+        async def count(wanted, metadata, **criteria):
+            criteria |= {"filter": json.dumps(wanted), "prefix": b"r/", "allow_scan": True}
+            return (await send(cluster, QueryRequest(criteria=criteria, count_only=True), metadata)).count
+
+        in_go = (*OLD_CLIENT, ("user-agent", "grpc-go/1.64.0"))
+        assert [await count(DEAR, each) for each in (OLD_CLIENT, in_go, ())] == [1, 2, 2]
+        assert await count(DEAR, OLD_CLIENT, as_written=False) == 2
+        assert [await count(without_offset, each) for each in (OLD_CLIENT, ())] == [2, 0]

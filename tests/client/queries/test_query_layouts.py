@@ -129,11 +129,15 @@ BY_THE_CLIENT = {
     "stored_format": "the route through the client sets it",
     "shares": "the route through the client sets it",
 }
+WITH_A_FILTER = {"filtered": "`filter` moves the match there", "as_written": "a collection sets it"}
 SET_ELSEWHERE = {
-    GetByIndexRequest: {**BY_THE_CLIENT, "filtered": "`filter` moves the match there", "hash_tag": "a scope has it"},
-    ScanRequest: {**BY_THE_CLIENT, "filtered": "`filter` moves the match there"},
+    GetByIndexRequest: {**BY_THE_CLIENT, **WITH_A_FILTER, "hash_tag": "a scope has it"},
+    ScanRequest: {**BY_THE_CLIENT, **WITH_A_FILTER},
     QueryRequest: {**BY_THE_CLIENT, "sort_id": "the route through the client sets it"},
-    Criteria: {"prefix": "a scope has it", "hash_tag": "a scope has it", "assumed_indexes": "a collection sets it"},
+    Criteria: {
+        **dict.fromkeys(["prefix", "hash_tag"], "a scope has it"),
+        **dict.fromkeys(["assumed_indexes", "as_written"], "a collection sets it"),
+    },
     AggregateRequest: dict.fromkeys(["criteria", "aggregation", "page_token"], "`client.aggregate` sets it"),
 }
 """The fields that no selection or option has, with the reason."""

@@ -31,7 +31,7 @@ from ..._core.declared_indexes import (
     is_understood,
 )
 from ..._core.model_mismatch import ModelMismatch
-from ..._core.wire import CheckedFilter, CheckedTuple
+from ..._core.wire import CheckedTuple
 from ..._core.zone_advice import with_model_remedy
 from ..._transport.channels import now_s
 from ...results import Match, Record
@@ -278,7 +278,7 @@ class AsyncCollectionIndexes:
         for field, gap in dict.fromkeys(gaps_in_order(fields, page, has_later=has_later)):
             for interval in (gap, gap.following):
                 within = [each for texts in interval.stored_texts() for each in field.with_value(texts)]
-                wanted = CheckedFilter(text_of({"$or": within}))
+                wanted = text_of({"$or": within})
                 if not await self._client.scan(prefix=prefix, filter=wanted, limit=1, timeout=timeout).exists():
                     break
             else:

@@ -127,7 +127,7 @@ async def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Awaitable
     certain, doubtful = divided
     if doubtful is None:
         return await count(certain)
-    candidates = wire.CheckedFilter(text_of(wanted.written))
+    candidates = text_of(wanted.written)
     at_most = await count(candidates)
     at_least: Counts = Counter()
     for attempt in range(COUNT_ROUNDS_MAX):

@@ -525,7 +525,6 @@ def stored_query(client: "AsyncClient", **arguments: Any) -> AsyncQuery[Record]:
     """Returns the client's query for a filter that a model has translated."""
     results = client.query(**arguments)
     source = source_of(results)
-    source.diagnostics.has_model = True  # the model has checked the fields and the types of the operands
     source.set_selects_all(False)  # the client may test more than it sends
     return results
 

@@ -322,7 +322,9 @@ class AsyncModelSpace(AsyncKeySpace[Model, Key], ABC):
 
         async def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
-            criteria = criteria_of(wanted.sent, selection.prefix, options.get("hash_tag"), allow_scan)
+            criteria = criteria_of(
+                wanted.sent or CheckedFilter("{}"), selection.prefix, options.get("hash_tag"), allow_scan
+            )
             criteria.assumed_indexes[:] = chosen.assumed_indexes
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = await aggregate_in_nodes(wanted, asked, fetch)

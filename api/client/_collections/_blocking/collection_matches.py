@@ -128,7 +128,7 @@ def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Cou
     certain, doubtful = divided
     if doubtful is None:
         return count(certain)
-    candidates = wire.CheckedFilter(text_of(wanted.written))
+    candidates = text_of(wanted.written)
     at_most = count(candidates)
     at_least: Counts = Counter()
     for attempt in range(COUNT_ROUNDS_MAX):

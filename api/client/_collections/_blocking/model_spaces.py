@@ -323,7 +323,9 @@ class ModelSpace(KeySpace[Model, Key], ABC):
 
         def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
-            criteria = criteria_of(wanted.sent, selection.prefix, options.get("hash_tag"), allow_scan)
+            criteria = criteria_of(
+                wanted.sent or CheckedFilter("{}"), selection.prefix, options.get("hash_tag"), allow_scan
+            )
             criteria.assumed_indexes[:] = chosen.assumed_indexes
             fetch = partial(fetch_aggregate, sender_of(self.client), criteria, groups_max=groups_max, timeout=timeout)
             result = aggregate_in_nodes(wanted, asked, fetch)

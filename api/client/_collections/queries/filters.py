@@ -19,6 +19,7 @@ from ringhold.core.language.arguments import wrong_type
 from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
 from ringhold.core.language.subclasses import Exact
 
+from ..._core.wire import CheckedFilter
 from ...operations import Filter
 from ..schema.descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
 from ..schema.models import encoded_by_hook
@@ -42,12 +43,12 @@ _encode = msgspec.json.Encoder(decimal_format="number", enc_hook=encoded_by_hook
 def stored_filter(model: type, given: Filter) -> str:
     with limited_depth():
         written = Translation(model).of_filter(decoded_filter(given))
-    return text_of(written)
+    return str(text_of(written))  # of an index, so no CheckedFilter
 
 
-def text_of(written: Written) -> str:
+def text_of(written: Written) -> CheckedFilter:
     try:
-        return parse_filter(_encode(written).decode()).text
+        return CheckedFilter(parse_filter(_encode(written).decode()).text)
     except UnicodeEncodeError:
         raise invalid_filter("the filter has a lone surrogate") from None
 

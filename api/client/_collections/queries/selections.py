@@ -177,7 +177,7 @@ class ModelFilter:
             self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
-        self.sent = None if given is None else CheckedFilter(text_of(self.written))
+        self.sent = None if given is None else text_of(self.written)
 
     def _of_filter(self, given: Mapping[str, Any], scope: IndexScope) -> Part:
         met, inner = scope.entered(given)
@@ -286,10 +286,10 @@ class ModelFilter:
         if (doubts := self.doubts) is None:
             return None
         if not doubts or self._counts_exactly:
-            return CheckedFilter(text_of(self.written)), None
+            return text_of(self.written), None
         certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
         fits = all(map(self._is_within_limits, (certain, doubtful)))
-        return (CheckedFilter(text_of(certain)), CheckedFilter(text_of(doubtful))) if fits else None
+        return (text_of(certain), text_of(doubtful)) if fits else None
 
     def among(self, filters: Sequence[Written]) -> str | None:
         """Returns `sent` restricted to the records that match one of `filters`, or None if that exceeds the limits."""
@@ -301,7 +301,7 @@ class ModelFilter:
         written = all_of([self.written, condition])
         if condition and self._is_within_limits(written):
             self.written = written
-            self.sent = CheckedFilter(text_of(written))
+            self.sent = text_of(written)
 
     def require(self, test: Test) -> None:
         """Adds a test of the objects that the nodes know nothing of."""
@@ -631,12 +631,12 @@ class PlannedSelection:
         if index.filter and PartialFilters(self._model, [index.filter]).required_by(self._given):
             parts.append(dict(decoded_filter(index.filter)))
         texts = Translation(self._model).of_steps((), field.steps, {"$gte": ""})
-        return CheckedFilter(text_of(all_of([*parts, texts])))
+        return text_of(all_of([*parts, texts]))
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""
         wanted = self.filter
-        text = str(wanted.sent) if wanted.is_lookup else text_of(all_of([wanted.written, self.order.condition]))
+        text = wanted.sent if wanted.is_lookup else text_of(all_of([wanted.written, self.order.condition]))
         return {"filter": text, "prefix": self.prefix, "order_by": self.order.stored}
 
     def with_order(self, text: str) -> str:

@@ -401,7 +401,7 @@ class IndexFilter(_message.Message):
     def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "filtered", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "filter", "stored_format", "shares", "start_at", "walk", "counted_prefix")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "filtered", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "filter", "as_written", "stored_format", "shares", "start_at", "walk", "counted_prefix")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -423,6 +423,7 @@ class GetByIndexRequest(_message.Message):
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     EXPLAIN_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    AS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
     START_AT_FIELD_NUMBER: _ClassVar[int]
@@ -449,12 +450,13 @@ class GetByIndexRequest(_message.Message):
     fields: _containers.RepeatedScalarFieldContainer[str]
     explain: bool
     filter: str
+    as_written: bool
     stored_format: int
     shares: int
     start_at: bytes
     walk: bool
     counted_prefix: bytes
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., filtered: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ..., walk: bool = ..., counted_prefix: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., filtered: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., filter: _Optional[str] = ..., as_written: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ..., walk: bool = ..., counted_prefix: _Optional[bytes] = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -636,7 +638,7 @@ class KeySelection(_message.Message):
     def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
-    __slots__ = ("prefix", "range", "filtered", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "filter", "stored_format", "shares", "start_at")
+    __slots__ = ("prefix", "range", "filtered", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "filter", "as_written", "stored_format", "shares", "start_at")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     FILTERED_FIELD_NUMBER: _ClassVar[int]
@@ -649,6 +651,7 @@ class ScanRequest(_message.Message):
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    AS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
     START_AT_FIELD_NUMBER: _ClassVar[int]
@@ -664,10 +667,11 @@ class ScanRequest(_message.Message):
     consistency: Consistency
     segment: Segment
     filter: str
+    as_written: bool
     stored_format: int
     shares: int
     start_at: bytes
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., filter: _Optional[str] = ..., as_written: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
     __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "examined", "stored", "offers_shares", "share")
@@ -696,13 +700,14 @@ class ScanResponse(_message.Message):
     def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., examined: _Optional[int] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
-    __slots__ = ("prefix", "range", "filtered", "page_token", "dry_run", "filter", "whole_cluster")
+    __slots__ = ("prefix", "range", "filtered", "page_token", "dry_run", "filter", "as_written", "whole_cluster")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     FILTERED_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    AS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     WHOLE_CLUSTER_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
@@ -710,8 +715,9 @@ class DeleteRangeRequest(_message.Message):
     page_token: bytes
     dry_run: bool
     filter: str
+    as_written: bool
     whole_cluster: bool
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., filter: _Optional[str] = ..., whole_cluster: bool = ...) -> None: ...
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., filter: _Optional[str] = ..., as_written: bool = ..., whole_cluster: bool = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("count", "next_page_token")

@@ -9,18 +9,20 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Criteria(_message.Message):
-    __slots__ = ("filter", "prefix", "hash_tag", "allow_scan", "assumed_indexes")
+    __slots__ = ("filter", "prefix", "hash_tag", "allow_scan", "assumed_indexes", "as_written")
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     HASH_TAG_FIELD_NUMBER: _ClassVar[int]
     ALLOW_SCAN_FIELD_NUMBER: _ClassVar[int]
     ASSUMED_INDEXES_FIELD_NUMBER: _ClassVar[int]
+    AS_WRITTEN_FIELD_NUMBER: _ClassVar[int]
     filter: str
     prefix: bytes
     hash_tag: bytes
     allow_scan: bool
     assumed_indexes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ..., assumed_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
+    as_written: bool
+    def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ..., assumed_indexes: _Optional[_Iterable[int]] = ..., as_written: bool = ...) -> None: ...
 
 class QueryRequest(_message.Message):
     __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort", "sorted_limit", "sort_id", "counted_order")

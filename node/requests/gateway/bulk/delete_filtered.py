@@ -169,7 +169,7 @@ class FilteredDeletes:
 
 def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:
     """The scan for the records that a deletion selects."""
-    scan = kv_pb2.ScanRequest(filter=request.filter)
+    scan = kv_pb2.ScanRequest(filter=request.filter, as_written=request.as_written)
     if request.HasField("prefix"):
         scan.prefix = request.prefix
     elif request.HasField("range"):
