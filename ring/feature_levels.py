@@ -24,5 +24,7 @@ SCALAR_FIELDS_LEVEL = 10
 """Replicas note the fields of new indexes in which no record has had an array or NaN."""
 TOKEN_ENVELOPES_LEVEL = 10
 """Every gateway opens the envelope of a page token, and accepts a token that ignores the order of values in `$in`."""
+WORDS_LEVEL = 10
+"""Every node knows the operator `$words`, and derives the entries of an index with `:words`."""
 DOWNTIME_LEVEL = 10
 """Replicas keep histories, journals and consistent snapshots longer by the time for which a sole node was stopped."""

@@ -86,6 +86,7 @@ class IndexCheck:
         # The cluster's own come first, so that a new index gives way if a record has too many unique values.
         definitions = [*map(definition_of, enforced), *map(definition_of, new), *map(definition_of, idle)]
         self._derivers = PrefixTable((each.prefix, (each, Deriver([each]))) for each in definitions)
+        self._word_indexes = {each.name for each in definitions if each.has_words}
         self._seen = SeenValues()
 
     def close(self) -> None:
@@ -113,7 +114,7 @@ class IndexCheck:
                 continue
             try:
                 entries = deriver.entries(key, document)
-                check_total(name, [*all_entries, *entries])
+                check_total(name, [*all_entries, *entries], self._word_indexes)
             except NotIndexable as error:
                 self._unfit(name, key, str(error))
                 continue

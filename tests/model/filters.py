@@ -9,9 +9,10 @@ import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from itertools import dropwhile, groupby
 from operator import ge, gt, le, lt
 from typing import Any, NamedTuple
-from unicodedata import normalize
+from unicodedata import category, normalize
 from uuid import UUID
 
 from ringhold.api.client._core.wire import CheckedFilter
@@ -95,7 +96,7 @@ def with_operands(written: Any, change: Callable[[Any, str, bool], Any], path: s
     if not isinstance(written, dict) or written.keys() & TYPED:
         return change(written, path, negated)
     changed = dict(written)
-    for name in written.keys() - {"$size", "$type", "$exists"}:
+    for name in written.keys() - {"$size", "$type", "$exists", "$words"}:
         inner = path if name.startswith("$") else f"{path}.{name}".lstrip(".")
         changed[name] = with_operands(
             written[name], change, inner, negated != (name in ("$ne", "$nin", "$not", "$nor"))
@@ -161,9 +162,23 @@ def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -
         "$size": lambda: any(isinstance(end, list) and len(end) == operand for end in ends),
         "$type": lambda: any(has_type(each, operand) for each in values),
         "$regex": lambda: any(isinstance(each, str) and re.search(operand, each, re.ASCII) for each in values),
+        "$words": lambda: (
+            words_of(operand) <= {it for each in values if isinstance(each, str) for it in words_of(each)}
+        ),
         "$elemMatch": lambda: any(is_wanted(each, operand) for end in ends if isinstance(end, list) for each in end),
     }
     return bool(rules[name]())
+
+
+def words_of(text: str) -> set[str]:
+    """It knows only the common ideographs, and the characters that Unicode 14 and this Python agree on."""
+
+    def runs(text: str) -> list[str]:
+        spaced = re.sub("[\u3400-\u9fff]", r" \g<0> ", text)
+        return ["".join(run) for is_part, run in groupby(spaced, lambda each: category(each)[0] in "LNM") if is_part]
+
+    found = ["".join(dropwhile(lambda it: category(it)[0] == "M", run)) for run in runs(folded(" ".join(runs(text))))]
+    return set(found) - {""}
 
 
 def has_type(value: Any, wanted: str | list[str]) -> bool:
@@ -241,6 +256,8 @@ class Vocabulary(NamedTuple):
     prefixes: Sequence[Any] = ("a", "ab", "", {"$caseless": "A"})
     patterns: Sequence[str] = ()
     """With some, filters also have `$regex`, `$size` and `$type`."""
+    searches: Sequence[str] = ()
+    """With some, filters also have `$words`."""
 
 
 PATTERNS = ("^a", "^ab?$", "^a.", "b", "(?i)A", r"\d|b$", "^[^a]*$", "")
@@ -289,6 +306,9 @@ def draw_operators(dice: random.Random, words: Vocabulary, depth: int) -> dict[s
     if depth:
         draws |= {"$not": lambda: draw_operators(dice, words, depth - 1), "$elemMatch": element}
     drawn = {name: draws[name]() for name in dice.sample(list(draws), dice.choice((1, 1, 1, 2)))}
+    own_dice = random.Random(repr([drawn, "$words"]))  # the recorded seeds keep their other draws
+    if words.searches and own_dice.random() < 0.15:
+        return dict([*list(drawn.items())[1:], ("$words", own_dice.choice(words.searches))])
     return with_later_operator(drawn, words.patterns) if words.patterns else drawn
 
 

@@ -48,7 +48,8 @@ def create_index(
         option(
             "--field PATH[:TYPE]",
             "The field to index. Repeat it for a compound index. TYPE converts strings: datetime, date, uuid, "
-            "number, or caseless (case-insensitive). Options may follow: :default=JSON, :was=EARLIER_NAME, "
+            "number, caseless (case-insensitive), or words (for $words). "
+            "Options may follow: :default=JSON, :was=EARLIER_NAME, "
             ":zone=UTC. A leading - makes the field descending.",
         ),
     ],

@@ -14,6 +14,7 @@ from ringhold.core.language.indexes.conversions import Conversion, convert_text
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_derivation import NotIndexable, deriver_of
 from ringhold.core.language.indexes.index_values import encode_index_value, large_floats, printed
+from ringhold.core.language.indexes.words import word_value, words_of
 
 from ...errors import Conflict, InvalidRequest, Reason, format_key
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
@@ -253,6 +254,9 @@ def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
     for each in field.values_in(value):
         with suppress(ModelMismatch, InvalidRequest, TypeError):  # a query for it raises this, and so misses nothing
             exact = field.exact_value(each)
+            if field.written.is_words:
+                found += [{word_value(word)} for word in set(words_of(exact))] if isinstance(exact, str) else []
+                continue
             if field.written.is_caseless and isinstance(exact, str):
                 exact = convert_text(exact, Conversion.CASELESS)
             found.append({encode_index_value(it) for it in (exact, *map(printed, large_floats([exact])))})

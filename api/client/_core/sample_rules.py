@@ -248,8 +248,8 @@ def number_paths(indexes: Iterable[DeclaredIndex], prefix: bytes) -> set[Path]:
     """The paths that all ready indexes of the records under `prefix` read as numbers."""
     ready = [each for each in indexes if has_all_records(each, prefix) and each.state is DeclaredIndexState.READY]
     fields = [field for each in ready if is_understood(each) for field in definition_of(each).fields]
-    others = {each.path for each in fields if each.conversion is not Conversion.NUMBER}
-    return {names_of(each.path) for each in fields if each.path not in others}
+    others = {each.path for each in fields if each.conversion not in (Conversion.NUMBER, Conversion.WORDS)}
+    return {names_of(each.path) for each in fields if each.conversion is Conversion.NUMBER and each.path not in others}
 
 
 def suggested_fields(error: InvalidRequest) -> dict[str, str]:

@@ -71,6 +71,7 @@ class Field:
         try:
             stored = IndexField.parse(text)
             stored.check_notation()
+            stored.check_has_value()
         except InvalidRequest as error:
             periods = f", or a period: {', '.join(Period)}" if "there is no conversion" in error.message else ""
             raise invalid_aggregate(error.message + periods) from error

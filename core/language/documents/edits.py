@@ -249,8 +249,10 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
         case EditKind.REMOVE_WHERE:
             if not operand.startswith(b"{"):
                 raise _invalid(f'{edit.label} takes a filter, such as {{"count": 0}} or {{"$lt": 5}}')
-            if element_filter(operand)[0].has_pattern:  # a transaction could have thousands to compile at once (P8)
-                raise _invalid(f"{edit.label} takes no $regex: use $prefix, or remove the values themselves")
+            wanted, _ = element_filter(operand)
+            if wanted.has_pattern or wanted.has_words:  # a transaction could have thousands to prepare at once (P8)
+                operator = "$regex" if wanted.has_pattern else "$words"
+                raise _invalid(f"{edit.label} takes no {operator}: use $prefix, or remove the values themselves")
         case kind if kind not in FORM_KINDS:
             if not operand.startswith(b"["):
                 raise _invalid(f'{edit.label} takes a list of values, such as ["new"], also for one value')

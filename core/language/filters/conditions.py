@@ -63,6 +63,15 @@ class Regex:
 
 
 @dataclass(frozen=True, slots=True)
+class Words:
+    """The strings of the field together have all these words (indexes/words.py)."""
+
+    path: Path
+    words: tuple[str, ...]
+    """The longest comes first, because it is likely to be the rarest."""
+
+
+@dataclass(frozen=True, slots=True)
 class Size:
     path: Path
     elements: int
@@ -85,7 +94,7 @@ class ElementMatch:
     of_objects: bool = True
 
 
-Condition: TypeAlias = And | Or | Not | Compare | OneOf | Exists | Prefix | Regex | Size | OfType | ElementMatch
+Condition: TypeAlias = And | Or | Not | Compare | OneOf | Exists | Prefix | Regex | Words | Size | OfType | ElementMatch
 
 
 def all_of(parts: list[Condition]) -> Condition:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeAlias, assert_never
 
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
+from ..indexes.words import words_in_pieces
 from ..slicing import WORK_PER_STEP, Sliced, Surcharge
 from ..values.comparisons import (
     Operand,
@@ -42,6 +43,7 @@ from .conditions import (
     Prefix,
     Regex,
     Size,
+    Words,
     type_name,
 )
 from .documents import Document
@@ -88,7 +90,7 @@ def compiled(condition: Condition) -> Test:
             return _compiled_without_operand(condition)
 
 
-def _compiled_without_operand(condition: Exists | OfType | Size | Regex) -> Test:
+def _compiled_without_operand(condition: Exists | OfType | Size | Regex | Words) -> Test:
     match condition:
         case Exists(path):
             return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
@@ -98,6 +100,8 @@ def _compiled_without_operand(condition: Exists | OfType | Size | Regex) -> Test
             return partial(_any_array_of, path, elements)
         case Regex(path, pattern):
             return partial(_any_text, path, pattern)
+        case Words(path, words):
+            return partial(_all_words, path, words)
         case _:
             assert_never(condition)
 
@@ -406,6 +410,18 @@ def _any_text(path: Path, pattern: Pattern, document: Any) -> Sliced[bool]:
         yield _IDLE_WORK if value is DEAD_END else COMPARISON_WORK
         if type(value) is str and (yield from pattern.search(value)):
             return True
+    return False
+
+
+def _all_words(path: Path, wanted: Sequence[str], document: Any) -> Sliced[bool]:
+    missing = set(wanted)
+    for value in values_at(document, path):
+        yield _IDLE_WORK if value is DEAD_END else COMPARISON_WORK
+        for words, work in words_in_pieces(value) if type(value) is str else ():
+            yield work
+            missing.difference_update(words)
+            if not missing:
+                return True
     return False
 
 

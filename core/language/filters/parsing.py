@@ -24,6 +24,7 @@ from ..documents.json_values import NAN, missing_values_in, to_json_types
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, OPERAND_ZONE_REMEDY, ZONE_REMEDY, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
+from ..indexes.words import RUN_CHARACTERS_MAX, has_long_run, words_of
 from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator, UntestableRecord
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
@@ -40,6 +41,7 @@ from .conditions import (
     Prefix,
     Regex,
     Size,
+    Words,
     all_of,
     operands_in,
     paths_of,
@@ -59,6 +61,8 @@ OPERANDS_MAX = 2_500
 """The values of a filter, also those within arrays and objects. This many UUIDs fit into FILTER_BYTES_MAX."""
 NAMED_ZONES_MAX = 8
 """The different names of zones in a filter. Each may have to be read from a file."""
+SEARCH_CHARACTERS_MAX = 4_096
+"""The strings of all `$words` in a filter. Parsing can't pause, and has to fold them."""
 
 CONVERSIONS = {
     "$date": Conversion.DATETIME,
@@ -74,6 +78,7 @@ COMPILED = "$regularExpression"
 FIELD_OPERATORS = (
     *Operator,
     *("$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not", "$size", "$type", "$regex", "$options"),
+    "$words",
     COMPILED,
 )
 """The operators that follow a field."""
@@ -99,6 +104,7 @@ class Filter:
     transitions_bytes: int = field(default=0, compare=False, repr=False)
     """How much of `text` is the transitions of zones with a name."""
     has_pattern: bool = field(default=False, compare=False, repr=False)
+    has_words: bool = field(default=False, compare=False, repr=False)
     equality: Equality | None = field(default=None, compare=False, repr=False)
     names_needing_offset: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
     """The top-level fields in which a time without an offset may be an error. Only `of_call` has any."""
@@ -230,6 +236,7 @@ def _parse(text: str) -> Filter:
         reader=reader,
         transitions_bytes=parser.transitions_bytes,
         has_pattern=bool(parser.patterns),
+        has_words=parser.search_characters > 0,
     )
 
 
@@ -314,6 +321,7 @@ class ConditionParser:
         self._named_zones: set[str] = set()
         self.transitions_bytes = 0
         self.patterns: set[Pattern] = set()
+        self.search_characters = 0
 
     def of_filter(self, written: Any) -> Condition:
         if not isinstance(written, dict):
@@ -369,6 +377,8 @@ class ConditionParser:
                 if not isinstance((prefix := self.operand(value)).value, str):
                     raise invalid_filter("$prefix takes a text")
                 return Prefix(path, prefix)
+            case "$words":
+                return self._of_search(path, value)
             case "$size":
                 return Size(path, _size_in(value))
             case "$type":
@@ -393,6 +403,18 @@ class ConditionParser:
         # The planner knows only the prefix, and testing that first is quicker.
         prefixes: list[Condition] = [Prefix(path, Operand(pattern.prefix))] if pattern.prefix else []
         return all_of(prefixes if pattern.is_prefix else [*prefixes, Regex(path, pattern)])
+
+    def _of_search(self, path: Path, text: Any) -> Words:
+        if not isinstance(text, str):
+            raise invalid_filter('$words takes a text, as in {"title": {"$words": "printer jam"}}')
+        self.search_characters += len(text)
+        if self.search_characters > SEARCH_CHARACTERS_MAX:
+            raise invalid_filter(f"the texts of $words in a filter have at most {SEARCH_CHARACTERS_MAX} characters")
+        if has_long_run(text):
+            raise invalid_filter(f"$words {_shown(text)}: a word has at most {RUN_CHARACTERS_MAX} characters")
+        if not (words := set(words_of(text))):
+            raise invalid_filter(f"$words {_shown(text)} has no word, which consists of letters or digits")
+        return Words(path, tuple(sorted(words, key=lambda word: (-len(word), word))))
 
     def _of_listed(self, path: Path, listed: list[Any]) -> Condition:
         """Parses the list of `$in`."""

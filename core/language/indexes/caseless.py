@@ -57,10 +57,18 @@ def folded(text: str) -> str:
     return _foldable_runs().sub(_folded_run, text)
 
 
+def character_class(ranges: str) -> str:
+    """The class of a regular expression for ranges of code points.
+
+    >>> character_class("41-5a 61")
+    '[A-Za]'
+    """
+    return f"[{''.join('-'.join(chr(int(end, 16)) for end in each.split('-')) for each in ranges.split())}]"
+
+
 @cache
 def _foldable_runs() -> re.Pattern[str]:
-    ranges = ["-".join(chr(int(end, 16)) for end in each.split("-")) for each in _FOLDED_RANGES.split()]
-    return re.compile(f"[{''.join(ranges)}]+")
+    return re.compile(f"{character_class(_FOLDED_RANGES)}+")
 
 
 def _folded_run(run: re.Match[str]) -> str:

@@ -28,6 +28,8 @@ class Conversion(StrEnum):
     UUID = "uuid"
     NUMBER = "number"
     CASELESS = "caseless"
+    WORDS = "words"
+    """Stands for no single value: an index has an entry for each word (words.py)."""
 
 
 _DATE = r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
@@ -78,6 +80,7 @@ def convert_text(
     """
     if conversion is Conversion.CASELESS:
         return _caseless(text)
+    assert conversion is not Conversion.WORDS, "`IndexField.check_has_value` refuses it"
     parse, expected = _PARSERS[conversion]
     if len(text) > NUMBER_CHARACTERS_MAX or not _FORMATS[conversion].fullmatch(text):
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value is not {expected}")

@@ -57,13 +57,14 @@ class DirectDeriver:
         self._filters = filters
         fields = [field for paths in indexes for field in paths.definition.fields]
         self.field_count = len(fields)
-        self._has_columns = not filters and all(len(field.steps) == 1 for field in fields)
+        self._has_words = any(field.is_words for field in fields)
+        self._has_columns = not filters and not self._has_words and all(len(field.steps) == 1 for field in fields)
 
     def entries(self, value: bytes) -> list[tuple[str, bytes]] | None:
         """Returns a record's entries. None if it is not ordinary, which includes every record that an index refuses."""
         if not self._indexes:
             return []
-        if len(value) > RECORD_BYTES_MAX or value[:1] != b"{" or is_too_deep(value):
+        if self._has_words or len(value) > RECORD_BYTES_MAX or value[:1] != b"{" or is_too_deep(value):
             return None
         entries: list[tuple[str, bytes]] = []
         try:

@@ -26,6 +26,7 @@ from .index_definitions import FIRST_RULES, POSITION_RULES, IndexDefinition
 from .index_fields import IndexField
 from .index_values import encode_index_value, encode_plain_number
 from .time_zones import abbreviated
+from .words import word_value, words_in_pieces
 
 ELEMENTS_MAX = 1_000
 """The elements of all arrays on the path of one field."""
@@ -34,6 +35,8 @@ READ_BYTES_MAX = 4 * 1_024 * 1_024
 ENTRIES_MAX = 1_000
 FIRST_ENTRIES_MAX = 128
 """The entries of one record in one index: under later rules (index_definitions.py), and under FIRST_RULES."""
+WORD_ENTRIES_MAX = 20_000
+"""Those in an index with `:words`."""
 
 ELEMENT_WORK_BYTES = 128
 VALUE_WORK_BYTES = 1_024
@@ -108,6 +111,8 @@ class IndexPaths:
         self.lookups = [[self._lookup(field, depth) for depth in range(len(field.steps))] for field in fields]
         self._folds = any(field.is_caseless for field in fields)
         self.entries_max = ENTRIES_MAX if definition.rules > FIRST_RULES else FIRST_ENTRIES_MAX
+        if definition.has_words:
+            self.entries_max = WORD_ENTRIES_MAX
         self.keeps_objects_together = definition.rules > FIRST_RULES and definition.may_share_arrays
 
     def _lookup(self, field: IndexField, depth: int) -> StepLookup:
@@ -127,6 +132,8 @@ class IndexPaths:
 
     def single_row(self, members: Sequence[Raw]) -> Row | None:
         """Reads the row without a `PathWalk`. None unless the unmasked record has short values, and in no array."""
+        if self.definition.has_words:
+            return None
         row = []
         for place, lookups in enumerate(self.lookups):
             text = lookups[0].text_in(members)
@@ -147,6 +154,11 @@ class IndexPaths:
             return encode_field(text, self.definition.fields[place], self.definition.rules)
         except (NotIndexable, InvalidRequest) as error:
             raise self.refusal([place], str(error)) from None
+
+    def ends_in_words(self, text: bytes, places: Sequence[int], depth: int) -> bool:
+        """Whether a text is a string at which the path of the `:words` field ends."""
+        place = self.definition.words_place
+        return place is not None and place in places and text[0] == _QUOTE and depth == len(self.lookups[place])
 
     def folding_work(self, text: bytes) -> int:
         return len(text) * FOLDING_WORK_FACTOR if self._folds and (b"\\" in text or not text.isascii()) else 0
@@ -190,7 +202,7 @@ class PathWalk:
         yield (len(rows) + len(parts)) * ELEMENT_WORK_BYTES
         return rows
 
-    def _rows_of_member(self, text: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
+    def _rows_of_member(self, text: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:  # noqa: C901
         """The rows of the value that `depth` names of the paths lead to. An array stands for its elements."""
         paths = self._paths
         rows: dict[Row, None] = {}
@@ -219,7 +231,10 @@ class PathWalk:
                 rows[(None,) * len(places)] = None
             elif text not in encoded:
                 encoded.add(text)
-                rows[self._row_at_end(text, places, depth)] = None
+                if paths.ends_in_words(text, places, depth):
+                    yield from self._add_words(rows, text, places, depth)
+                else:
+                    rows[self._row_at_end(text, places, depth)] = None
                 yield (len(text) + VALUE_WORK_BYTES) * len(places) + paths.folding_work(text)
         if places[0] == 0 and not paths.keeps_nulls:  # such a row has no entry, so it must not count for a limit
             return [row for row in rows if row[0] is not None]
@@ -276,6 +291,18 @@ class PathWalk:
             return (paths.encoded(text, places[0]),)
         return tuple([paths.encoded(text, place) if depth == len(paths.lookups[place]) else None for place in places])
 
+    def _add_words(self, rows: dict[Row, None], text: bytes, places: tuple[int, ...], depth: int) -> Sliced[None]:
+        """Adds a row for each word of a string, until there are too many."""
+        at = places.index(self._paths.definition.words_place)
+        row = self._row_at_end(text, places, depth)
+        before, after = row[:at], row[at + 1 :]
+        content = _unescaped(unmasked(text) if self._is_masked else text).decode(errors="replace")
+        for words, work in words_in_pieces(content):
+            if len(rows) > self._paths.entries_max:
+                return
+            rows |= {(*before, word_value(word), *after): None for word in dict.fromkeys(words)}
+            yield work + len(words) * ELEMENT_WORK_BYTES // 4
+
     def _combined(self, parts: Mapping[tuple[int, ...], list[Row]]) -> list[Row]:
         """The product of the parts' rows, cut just beyond the limit. The first field may yet be null, so no error."""
         if len(parts) == 1:
@@ -318,6 +345,8 @@ def encode_field(text: bytes, field: IndexField, rules: int) -> bytes | None:
     """The index value of a JSON text that is no array. Raises NotIndexable and InvalidRequest."""
     first = text[0]
     conversion = field.conversion
+    if conversion is Conversion.WORDS and first != _OBJECT:  # `PathWalk` adds the words of a string
+        return None
     if first == _QUOTE:
         content = _unescaped(text) if _BACKSLASH in text else text[1:-1]
         if conversion is None:

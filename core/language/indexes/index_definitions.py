@@ -63,6 +63,8 @@ class IndexDefinition:
     """The positions of the descending fields."""
     places: int = field(init=False, compare=False, repr=False)
     """How much the index counts towards DEFINITIONS_MAX."""
+    words_place: int | None = field(init=False, compare=False, repr=False)
+    """The position of its `:words` field. Such an index serves nothing but searches in that field."""
 
     @property
     def filter_text(self) -> str:
@@ -86,7 +88,7 @@ class IndexDefinition:
             raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {SIGNED_RULES} of indexes")
         assert self.rules >= SIGNED_RULES or not self.descending, "earlier rules have no notation for a direction"
         if self.rules == FIRST_RULES and self.needs_latest_rules:
-            features = "filters, caseless fields, defaults, earlier names, zones and escapes"
+            features = "filters, :caseless, :words, defaults, earlier names, zones and escapes"
             raise invalid_definition(f"{features} need the rules {LATEST_RULES}")
         if (
             self.filter is not None
@@ -95,9 +97,21 @@ class IndexDefinition:
             raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
         if self.filter is not None and self.filter.has_pattern:  # nodes may have different Unicode versions (P15)
             raise invalid_definition("the filter of an index takes no $regex: use $prefix, or a field that says it")
+        object.__setattr__(self, "words_place", next((at for at, it in enumerate(self.fields) if it.is_words), None))
+        self._check_words()
         texts = "".join((self.name, *self.texts))
         size = len(self.prefix) + len(texts.encode(errors="replace"))
         object.__setattr__(self, "places", ceil(size / DEFINITION_BYTES))
+
+    def _check_words(self) -> None:
+        if (place := self.words_place) is None:
+            return
+        if any(each.is_words for each in self.fields[place + 1 :]):
+            raise invalid_definition("an index has at most one :words field: give each its own index, and use $or")
+        if self.unique:
+            raise invalid_definition("an index with :words can't be unique: use :caseless for a whole string")
+        if place in self.descending:
+            raise invalid_definition("a :words field gives no order, so it can't be descending")
 
     @property
     def texts(self) -> tuple[str, ...]:
@@ -124,6 +138,10 @@ class IndexDefinition:
     @property
     def needs_latest_rules(self) -> bool:
         return self.filter is not None or any(each.needs_latest_rules for each in self.fields)
+
+    @property
+    def has_words(self) -> bool:
+        return self.words_place is not None
 
     @property
     def has_positions(self) -> bool:

@@ -4,14 +4,14 @@ Each index keeps its *rules*, the version of this derivation (index_definitions.
 because they are stored (P15). The *first rules* are version 1. *Lax* JSON, such as NaN, is masked (json_texts.py).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from functools import lru_cache
 from itertools import groupby
 
 import msgspec
 from msgspec import Raw
 
-from ringhold.api.limits import KIB
+from ringhold.api.limits import KIB, MIB
 
 from ..documents.json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_too_deep, masked
 from ..slicing import Sliced, finished
@@ -32,8 +32,11 @@ FIRST_ENTRIES_BYTES_MAX = 16 * KIB
 RECORD_ENTRIES_MAX = 5_120
 RECORD_ENTRIES_BYTES_MAX = 768 * KIB
 """The entries of one record in all indexes. Under the first rules, not even 32 indexes and 8 successors exceed them."""
+RECORD_WORDS_MAX = 50_000
+RECORD_WORDS_BYTES_MAX = 2 * MIB
+"""The entries in indexes with `:words` count apart. Two such indexes fit at their limit, as a rebuild needs."""
 FEW_ENTRIES = 512
-"""This many entries are within both limits, whatever their sizes."""
+"""This many entries are within all these limits, whatever their sizes."""
 
 
 class Deriver:
@@ -77,6 +80,7 @@ class ValueDeriver:
         )
         self._indexes = [IndexPaths(each, self._outermost) for each in definitions]
         self._filters = list({each.filter: None for each in definitions if each.filter is not None})
+        self.word_indexes = {each.stored_name for each in definitions if each.has_words}
         self.direct = DirectDeriver(outermost=self._outermost, indexes=self._indexes, filters=self._filters)
         """The fast path, which callers with many records try first."""
 
@@ -100,7 +104,7 @@ class ValueDeriver:
                 entries += _combine(paths, rows)
                 yield len(rows) * VALUE_WORK_BYTES
             if len(entries) > FEW_ENTRIES:
-                check_total(paths.definition.name, entries)
+                check_total(paths.definition.name, entries, self.word_indexes)
         return entries
 
     def _indexes_that_have(self, value: bytes) -> Sliced[list[IndexPaths]]:
@@ -138,7 +142,7 @@ class ValueDeriver:
         for paths in indexes:
             rows = yield from PathWalk(paths, is_masked=True).rows(members)
             entries += _combine(paths, rows)
-            check_total(paths.definition.name, entries)
+            check_total(paths.definition.name, entries, self.word_indexes)
             yield len(rows) * VALUE_WORK_BYTES
         return entries
 
@@ -154,15 +158,21 @@ def deriver_of(*definitions: IndexDefinition) -> Deriver:
     return Deriver(definitions)
 
 
-def check_total(name: str, entries: Sequence[tuple[str, bytes]]) -> None:
-    """Raises NotIndexable if a record can't have these entries, the last of which are those of the index `name`."""
+def check_total(name: str, entries: Sequence[tuple[str, bytes]], word_indexes: Container[str]) -> None:
+    """Raises NotIndexable if a record can't have these entries, the last of which are those of the index `name`.
+
+    `word_indexes` are the stored names of the indexes with `:words`.
+    """
     if len(entries) <= FEW_ENTRIES:
         return
-    size = sum([len(stored_name.encode()) + len(value) for stored_name, value in entries])
-    if len(entries) > RECORD_ENTRIES_MAX or size > RECORD_ENTRIES_BYTES_MAX:
+    is_of_words = entries[-1][0] in word_indexes
+    sizes = [len(index.encode()) + len(value) for index, value in entries if (index in word_indexes) == is_of_words]
+    count_max = RECORD_WORDS_MAX if is_of_words else RECORD_ENTRIES_MAX
+    bytes_max = RECORD_WORDS_BYTES_MAX if is_of_words else RECORD_ENTRIES_BYTES_MAX
+    if len(sizes) > count_max or sum(sizes) > bytes_max:
         raise NotIndexable(
-            f"index {name!r}: with it the record has {len(entries)} entries of {size} bytes in all indexes, at most "
-            f"{RECORD_ENTRIES_MAX} entries and {RECORD_ENTRIES_BYTES_MAX} bytes are allowed"
+            f"index {name!r}: with it the record has {len(sizes)} entries of {sum(sizes)} bytes in all indexes"
+            f"{' with :words' if is_of_words else ''}, at most {count_max} entries and {bytes_max} bytes are allowed"
         )
 
 
@@ -186,7 +196,8 @@ def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
     """An entry for each row, unless its first value is null. Raises NotIndexable."""
     definition = paths.definition
     if len(rows) > paths.entries_max:
-        problem = f"the record has too many entries, at most {paths.entries_max} are allowed"
+        counted = "different words" if definition.has_words else "entries"
+        problem = f"the record has too many {counted}, at most {paths.entries_max} are allowed"
         raise paths.refusal(range(len(rows[0])), problem)
     size = 0
     entries = []
@@ -200,7 +211,7 @@ def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
             )
         size += len(value)
         entries.append((definition.stored_name, value))
-    if len(entries) > 1:
+    if len(entries) > 1 and not definition.has_words:
         bytes_max = ENTRIES_BYTES_MAX if definition.rules > FIRST_RULES else FIRST_ENTRIES_BYTES_MAX
         if size + len(entries) * len(definition.name.encode()) > bytes_max:
             raise paths.refusal(range(len(rows[0])), f"the entries of the record have more than {bytes_max} bytes")

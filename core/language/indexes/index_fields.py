@@ -121,9 +121,13 @@ class IndexField:
         return self.conversion is Conversion.CASELESS
 
     @property
+    def is_words(self) -> bool:
+        return self.conversion is Conversion.WORDS
+
+    @property
     def is_typed(self) -> bool:
         """Whether all values have the type of the conversion."""
-        return self.conversion is not None and not self.is_caseless
+        return self.conversion not in (None, Conversion.CASELESS, Conversion.WORDS)
 
     @property
     def has_positions(self) -> bool:
@@ -136,12 +140,17 @@ class IndexField:
 
     @property
     def needs_latest_rules(self) -> bool:
-        return self.has_substitutes or self.is_caseless or self.zone is not None or "\\" in self.path
+        return self.has_substitutes or self.is_caseless or self.is_words or self.zone is not None or "\\" in self.path
 
     def check_notation(self) -> None:
         """Refuses a JSONPath or jq path in a new index. Stored definitions may have one: 0.2.0 accepted them."""
         if problem := why_other_notation(self.path):
             raise invalid_definition(problem)
+
+    def check_has_value(self) -> None:
+        """Refuses `:words` in the field of a sort or an aggregate."""
+        if self.is_words:
+            raise invalid_definition(f"{self.path}:words is only for an index that serves $words: name {self.path}")
 
     def depth_of(self, parent: str | None) -> int:
         if parent is None:

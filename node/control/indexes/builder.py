@@ -166,7 +166,9 @@ class IndexBuilder:
             needs_claims = index.entry.is_unique and index.state == BUILDING
             claims_now = needs_claims and not self._may_claim_in_bulk()
             records_max = self._pace.transaction_records_max if claims_now else self._pace.records_max
-            step = await with_pauses(next_step(engine, group, stamp, index, room, records_max), work_max=SLICE_WORK_MAX)
+            word_indexes = machine.indexes.outline(engine).word_indexes
+            steps = next_step(engine, group, stamp, index, room, records_max, word_indexes)
+            step = await with_pauses(steps, work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
             unfit = [record.key for record in step.records[:] if record.problem]
@@ -240,6 +242,7 @@ def next_step(
     index: LocalIndex,
     room: BuildRoom | None = None,
     records_max: int = PACED_STEP_RECORDS_MAX,
+    word_indexes: frozenset[str] = frozenset(),
 ) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
@@ -249,7 +252,8 @@ def next_step(
     ((start, end),) = keyspace.row_ranges([group], bounds)
     scale = ceil(records_max / PACED_STEP_RECORDS_MAX)
     rows = reader.scan(start, end, limit=records_max, bytes_max=scale * STEP_BYTES_MAX)
-    return (yield from StepDraft(stamp=stamp, index=index, room=room or BuildRoom(), scale=scale).fill(rows))
+    draft = StepDraft(stamp=stamp, index=index, room=room or BuildRoom(), scale=scale, word_indexes=word_indexes)
+    return (yield from draft.fill(rows))
 
 
 def _stored_bytes(step: IndexStep, command: bytes) -> int:

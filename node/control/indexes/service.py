@@ -37,6 +37,7 @@ from ...state.statemachine.catalog import (
     records_passed,
     rules_of,
 )
+from ...state.statemachine.levels import check_index_enabled
 from ...state.statemachine.stored_names import public_name, stored_name
 from .build_pace import BuildPace
 from .build_quotas import BuildQuotas, user_named
@@ -130,6 +131,7 @@ class IndexService:
             if entry is None:
                 check_may_constrain(user, sent.prefix)
                 wanted = new_definition(sent, rules_max)
+                check_index_enabled(wanted, self._context.topology_store.topology)
                 check_room_for_index(user, wanted, catalog)
                 check_new_name(name, wanted.rules, catalog)
                 await self._quotas.check(user, wanted.prefix, deadline)
@@ -233,6 +235,7 @@ class IndexService:
             sent = changed_definition(current, request)
             new_rules_max = rebuild_rules_max(request, definition_of(current))
             wanted = new_definition(sent, new_rules_max)
+            check_index_enabled(wanted, self._context.topology_store.topology)
             check_reads_all(user, wanted.prefix)
             check_may_constrain(user, wanted.prefix)
             if successor is not None and not successor.has_failed:

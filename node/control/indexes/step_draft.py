@@ -1,6 +1,6 @@
 """Turns the rows that a leader has read into one step of a build or a drop (P15). builder.py proposes it."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from ringhold.api.limits import KIB
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import IndexStep, LocalIndex
@@ -38,7 +38,10 @@ _EXPIRING = EXPIRING_ROW[0]
 class StepDraft:
     """Fills one step. It ends after `scale` slices of work, because replicas apply it at once (P8)."""
 
-    def __init__(self, *, stamp: int, index: LocalIndex, room: BuildRoom, scale: int) -> None:
+    def __init__(
+        self, *, stamp: int, index: LocalIndex, room: BuildRoom, scale: int, word_indexes: Container[str]
+    ) -> None:
+        self._word_indexes = word_indexes
         self._scale = scale
         self._index = index
         self._room = room
@@ -74,7 +77,7 @@ class StepDraft:
                 if (entries := direct.entries(value)) is None:
                     entries = yield from cost.counting(self._deriver.entries_sliced(value))
                 if entries and other_count + len(entries) > FEW_ENTRIES:
-                    check_total(self._definition.name, _derived_entries(others) + entries)
+                    check_total(self._definition.name, _derived_entries(others) + entries, self._word_indexes)
             except NotIndexable as error:
                 self._add_problem(key, version, str(error))
             else:

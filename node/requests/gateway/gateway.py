@@ -491,7 +491,7 @@ class Gateway:
             count.page_token = request.page_token
             page = await self.scan(count, deadline)
             return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
-        deletes = self._range_deletes if filter_of(request) is None else self._filtered_deletes
+        deletes = self._range_deletes if filter_of(request, self._topology()) is None else self._filtered_deletes
         return await self._borrowing(deletes.delete_page, request, deadline, user)
 
     async def delete_matches(

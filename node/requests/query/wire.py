@@ -347,6 +347,8 @@ def _decode_sort(request: QueryRequest) -> Sorting:
     if any(place >= len(sent.fields) for place in sent.inverted):
         raise _invalid("the sort inverts a field that it lacks")
     fields = tuple(map(IndexField.parse, sent.fields))
+    for field in fields:
+        field.check_has_value()
     index = None
     if sent.HasField("index"):
         given = sent.index

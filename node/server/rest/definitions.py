@@ -62,9 +62,10 @@ class BuildParameters(DefinitionParameters, kw_only=True):
 class DefinitionJson(models.RequestModel, kw_only=True):
     """An index on `fields` of the JSON records whose keys start with `prefix`.
 
-    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid`, `:number` or `:caseless`, and with the
-    options `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. With a `filter`, the index has only the records that
-    match it. If the index is `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
+    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid`, `:number`, `:caseless` or `:words`, and
+    with the options `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. With a `filter`, the index has only the
+    records that match it.
+    If the index is `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
     A leading `-`, as in `-priority`, makes a field descending.
     `rules` is the version of the indexing rules, which defaults to the existing index's version or the latest.
     """

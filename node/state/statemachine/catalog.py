@@ -163,6 +163,11 @@ class Outline:
         return positions
 
     @cached_property
+    def word_indexes(self) -> frozenset[str]:
+        """The stored names of the indexes with `:words`."""
+        return frozenset([each.stored_name for each in self.definitions if each.has_words])
+
+    @cached_property
     def deriver(self) -> Deriver:
         return Deriver(self.definitions_in(DERIVING))
 

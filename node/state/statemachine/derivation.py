@@ -6,7 +6,7 @@ is, so its fingerprint is the same under every catalog.
 
 from collections.abc import Container, Sequence
 
-from ringhold.api.limits import KIB
+from ringhold.api.limits import KIB, MIB
 from ringhold.core.language.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.core.language.slicing import Sliced
 
@@ -16,12 +16,14 @@ from .operations import ENTRIES, REFUSAL, SET, Addition, Operation, record_conte
 
 ADDED_BYTES_MAX = 512 * KIB
 """Once the additions to a command have this size, its further records are refused, so that it fits into a frame."""
+ADDED_WORDS_BYTES_MAX = 8 * MIB
+"""The entries of indexes with `:words` count apart. They have up to three times the size of ordinary text."""
 
 
 def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Container[str]) -> Sliced[list[Addition]]:
     """The derived entries or the refusal of each operation that has any. `declared` are the names of the indexes."""
     additions: list[Addition] = []
-    size = 0
+    size = words_size = 0
     for position, (kind, key, rest) in enumerate(operations):
         content = rest if kind == SET else record_content(kind, rest)
         if not content:
@@ -39,15 +41,20 @@ def additions_to(operations: Sequence[Operation], deriver: Deriver, declared: Co
                 entries = yield from indexes.entries_sliced(value)
             elif indexes.direct.work:
                 work = indexes.direct.work + len(value)
-            if entries and size >= ADDED_BYTES_MAX:
-                raise NotIndexable(f"the records before it have {size} bytes of index entries: write fewer at a time")
+            if entries and (size >= ADDED_BYTES_MAX or words_size >= ADDED_WORDS_BYTES_MAX):
+                problem = f"the records before it have {size + words_size} bytes of index entries"
+                raise NotIndexable(f"{problem}: write fewer at a time")
         except NotIndexable as error:
             additions.append((position, REFUSAL, str(error).encode()))
             yield len(content)
             continue
         if entries:
             additions.append((position, ENTRIES, encoded := encode_derived(entries)))
-            size += len(encoded)
+            other_size = len(encoded)
+            if indexes.word_indexes:
+                other_size = len(encode_derived([each for each in entries if each[0] not in indexes.word_indexes]))
+            size += other_size
+            words_size += len(encoded) - other_size
         yield work + len(entries) * ENTRY_WORK
     return additions
 

@@ -6,7 +6,10 @@ level in its row of `OPCODES`. See docs/operate/upgrade.md.
 """
 
 from ringhold.api.errors import Reason, RingholdError, error_for
-from ringhold.ring.topology import FEATURE_LEVEL
+from ringhold.core.language.filters.parsing import Filter
+from ringhold.core.language.indexes.index_definitions import IndexDefinition
+from ringhold.ring.feature_levels import WORDS_LEVEL
+from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
 from .operations import CONDITIONAL, OPCODES, parse_operations
 
@@ -20,6 +23,19 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
         needed = max((OPCODES[kind & ~CONDITIONAL].level for kind, _, _ in parse_operations(operations)), default=1)
         if needed > feature_level:
             raise not_enabled(needed, feature_level)
+
+
+def check_filter_enabled(wanted: Filter | None, topology: Topology) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) if a leader of this cluster may not know an operator of the filter."""
+    if wanted is not None and wanted.has_words and topology.feature_level < WORDS_LEVEL:
+        raise not_enabled(WORDS_LEVEL, topology.effective_level)
+
+
+def check_index_enabled(definition: IndexDefinition, topology: Topology) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) if a replica of this cluster may be unable to read the definition."""
+    check_filter_enabled(definition.filter, topology)
+    if definition.has_words and topology.feature_level < WORDS_LEVEL:
+        raise not_enabled(WORDS_LEVEL, topology.effective_level)
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

@@ -67,6 +67,7 @@ PYDANTIC_TIMES = {
 REBUILD = "call rebuild_indexes() of the collection, which is `ringhold index rebuild` with the model's fields"
 
 CASELESS = f":{Conversion.CASELESS}"
+WORDS = f":{Conversion.WORDS}"
 
 NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
@@ -77,8 +78,9 @@ class Index:
     """An entry in a model's `__indexes__`: an index name and one to four fields, with dots for nested fields.
 
     With `unique`, no two records of a collection can have the same values in these fields. `zone` is the time zone of
-    naive datetimes, such as "UTC" or "+05:30". Append ":caseless" to a string field to ignore case and Unicode form. A
-    `filter`, which uses the model's names and types, makes it a partial index of the matching records.
+    naive datetimes, such as "UTC" or "+05:30". Append ":caseless" to a string field to ignore case and Unicode form, or
+    ":words" to search it with `$words`. A `filter`, which uses the model's names and types, makes it a partial index of
+    the matching records.
 
     A leading "-" makes a field descending: `Index("next", "state", "-priority", "due")`.
     """
@@ -111,7 +113,9 @@ class ModelIndexField:
     numbers as text.
     """
 
-    def __init__(self, *, model: type, path: str, zone: str | None, is_caseless: bool = False) -> None:
+    def __init__(
+        self, *, model: type, path: str, zone: str | None, is_caseless: bool = False, is_words: bool = False
+    ) -> None:
         self.path = path
         self._label = f"{model.__name__}.{path}"
         self.names = names_of(path)
@@ -127,10 +131,11 @@ class ModelIndexField:
         if any(map(may_omit_default, steps)):
             raise self._error("is not stored if it has its default (omit_defaults), so an index would miss it")
         conversion = next(iter(conversions), None)
-        if is_caseless:
+        if is_caseless or is_words:
             if conversion or not any(map(may_be_text, self._kinds)):
-                raise self._error("is not a string, so it can't be case-insensitive")
-            conversion = Conversion.CASELESS
+                problem = "has no words" if is_words else "can't be case-insensitive"
+                raise self._error(f"is not a string, so it {problem}")
+            conversion = Conversion.WORDS if is_words else Conversion.CASELESS
         self.written = IndexField(
             parse_path(".".join(escaped_name(each.stored_name) for each in steps if each.stored_name) or path),
             conversion,
@@ -284,7 +289,13 @@ class ModelIndex:
         paths = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
         try:
             self.fields = {
-                path: ModelIndexField(model=model, path=path, zone=declared.zone, is_caseless=path != text)
+                path: ModelIndexField(
+                    model=model,
+                    path=path.removesuffix(WORDS),
+                    zone=declared.zone,
+                    is_caseless=path != text,
+                    is_words=path.endswith(WORDS),
+                )
                 for path, text in zip(paths, declared._unsigned_fields, strict=True)
             }
         except ModelMismatch as error:
@@ -419,6 +430,8 @@ class ModelIndex:
 
     def selection(self, given: ModelSelection) -> IndexSelection:
         """Converts a selection to the form that `Client.find` takes. Raises ModelMismatch."""
+        if self.definition.has_words:
+            raise ModelMismatch(f'{self._label} serves only query() with a condition like {{"$words": "some words"}}')
         if isinstance(given, Mapping):
             given = self._in_order(given)
         values = given if isinstance(given, tuple) else (given,)

@@ -4,7 +4,7 @@ The reason is that `check` must list every record that a query misses, and it on
 entries. Entries say nothing about the length, the order or the type of a list, and an empty list has none.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ringhold.core.language.filters.parsing import COMPILED
@@ -12,13 +12,17 @@ from ringhold.core.language.filters.parsing import CONVERSIONS as EXTENDED_JSON
 
 from ..queries.conditions import ARRAYS, ORDERS, has_operators, tests_the_element
 from ..schema.descriptors import Written
+from .definitions import WORDS
 
 NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
-"""The operators that an index can serve."""
+"""The operators that an index without `:words` can serve."""
 
 
 class IndexedPaths(NamedTuple):
-    """The fields of an index with the names of a model, and the stored strings that its filter may have."""
+    """The fields of an index with the names of a model, and the stored strings that its filter may have.
+
+    A `:words` field keeps that suffix, here and in `narrowed_paths`, because it serves other conditions than its path.
+    """
 
     fields: Sequence[str]
     filters: Sequence[str]
@@ -44,6 +48,8 @@ class IndexedParts:
             parts = [(each, self.of(path, each)) for each in argument]
             kept = [part if has_operators(each) else each for each, part in parts if part]
             return {name: kept} if kept else {}
+        if name == "$words":
+            return {name: argument} if path + WORDS in self.paths else {}
         if path not in self.paths or _tests_shape(name, argument):
             return {}
         if name == "$exists":
@@ -105,7 +111,14 @@ def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
         if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
             yield name
         for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
+            if "$words" in inner or "$words" in inner.get("$elemMatch", {}):
+                yield name + WORDS
             yield from (f"{name}.{each}" for each in narrowed_paths(inner.get("$elemMatch", {})))
+
+
+def is_searched(fields: Iterable[str], narrowed: Collection[str]) -> bool:
+    """Whether a filter searches the `:words` field of an index, if that has one. Otherwise the index can't serve."""
+    return all(each in narrowed for each in fields if each.endswith(WORDS))
 
 
 def paths_with_none(given: Mapping[str, Any]) -> Iterator[str]:
@@ -122,6 +135,8 @@ def suggested_fields(given: Mapping[str, Any], operators: Collection[str]) -> It
         if path == "$and":
             for part in condition:
                 yield from suggested_fields(part, operators)
+        elif "$words" in operators and "$words" in operators_of(condition):
+            yield path + WORDS
         elif not path.startswith("$"):
             served = IndexedParts([IndexedPaths([path], [])]).of(path, condition)
             operands = [each for name in served if name in operators for each in _operands(name, served[name])]

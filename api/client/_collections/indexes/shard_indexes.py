@@ -21,7 +21,8 @@ from ringhold.core.language.indexes.time_zones import by_name
 from ..._core.declared_indexes import DeclaredIndex, DeclaredIndexState, definition_of
 from ..schema.descriptors import FieldDescriptor, descriptor_of
 from ..schema.shards import ShardedKeys
-from .definitions import CASELESS, ModelIndexField
+from .definitions import CASELESS, WORDS, ModelIndexField
+from .indexed_parts import is_searched
 
 
 def declared_for_shard(keys: ShardedKeys, used: Collection[str]) -> Iterator[Sequence[str]]:
@@ -32,7 +33,7 @@ def declared_for_shard(keys: ShardedKeys, used: Collection[str]) -> Iterator[Seq
     shard_key = keys.shard_key.path
     for index in getattr(keys.model, "__indexes__", ()):
         others = [each.removesuffix(CASELESS) for each in index._unsigned_fields if each != shard_key]
-        if shard_key in index._unsigned_fields and others and others[0] in used:
+        if shard_key in index._unsigned_fields and others and others[0] in used and is_searched(others, used):
             yield index._unsigned_fields
 
 
@@ -52,7 +53,7 @@ def certain_paths(keys: ShardedKeys, paths: Collection[str], listed: Sequence[De
         return {}
     converted = {by_name(str(field)): index.id for field, index in indexed if field.is_typed and not index.filter}
     certain = {}
-    for field in [descriptor_of(keys.model, each) for each in paths if not each.endswith(CASELESS)]:
+    for field in [descriptor_of(keys.model, each) for each in paths if not each.endswith((CASELESS, WORDS))]:
         if field.usual_values is None or field.with_unknown_default():
             continue
         if field.doubts() == []:

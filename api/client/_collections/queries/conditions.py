@@ -31,6 +31,7 @@ from ringhold.core.language.filters.conditions import (
     Prefix,
     Regex,
     Size,
+    Words,
     type_name,
 )
 from ringhold.core.language.filters.evaluation import compiled
@@ -80,7 +81,7 @@ Test: TypeAlias = Callable[[Any], bool]
 LOGICAL = ("$and", "$or", "$nor")
 LISTS = frozenset({"$in", "$nin", "$all"})
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
-PLAIN = frozenset({"$exists", "$size", "$type", "$regex", "$options", COMPILED})
+PLAIN = frozenset({"$exists", "$size", "$type", "$regex", "$options", "$words", COMPILED})
 """The operators whose argument is no value of the field."""
 ARRAYS = (*SEQUENCES, set, frozenset)
 _HASHED = (str, int, float, Decimal, UUID)
@@ -218,6 +219,8 @@ class ObjectTests:
             if absent is None and not field.omits_none:
                 self.tested_for_none.append(field)
             return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))
+        if isinstance(condition, Words):
+            return _words_test(field, condition.words, path_reader(self._model, path), with_elements=with_elements)
         if isinstance(condition, ElementMatch):
             test = self._of_array(field, condition)
         elif isinstance(condition, Size):
@@ -279,6 +282,22 @@ def all_hold(tests: Sequence[Test], value: Any) -> bool:
 
 def any_holds(tests: Sequence[Test], value: Any) -> bool:
     return any(test(value) for test in tests)
+
+
+def _words_test(
+    field: FieldDescriptor, words: tuple[str, ...], read: Callable[[Any], Iterator[Any]], *, with_elements: bool
+) -> Test:
+    """Gives all strings of a field to the test of the nodes at once, because each may have some of the words."""
+    if not (field.is_untyped or is_text(field)):
+        raise field.error("is not a string, so it has no words")
+    test = compiled(Words(("strings",), words))
+
+    def holds(value: Any) -> bool:
+        found = [as_json(each, field.within) for each in read(value)]
+        elements = [element for each in found if with_elements and isinstance(each, list) for element in each]
+        return finished(test({"strings": found + elements}))
+
+    return holds
 
 
 def _holds_in_object(test: Test, element: Any) -> bool:

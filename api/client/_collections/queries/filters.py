@@ -17,6 +17,7 @@ import msgspec
 
 from ringhold.core.language.arguments import wrong_type
 from ringhold.core.language.filters.parsing import invalid_filter, parse_filter
+from ringhold.core.language.indexes.words import words_of
 from ringhold.core.language.subclasses import Exact
 
 from ..._core.wire import CheckedFilter
@@ -119,6 +120,8 @@ def _single_tests(operators: Written) -> Iterator[Written]:
                 yield from _single_tests(negated)
             case {"$all": list(values)}:
                 yield from (each if has_operators(each) else {"$eq": each} for each in values)
+            case {"$words": str(text)}:
+                yield from ({"$words": word} for word in dict.fromkeys(words_of(text)))
             case _:
                 yield operator
 
@@ -288,6 +291,6 @@ class Translation:
             return {"$nor": [negated._in_elements(array, steps, {name: True})]}
         if name == "$not":
             return {"$nor": [negated._all_in_elements(array, steps, argument)]}
-        if name == "$all" and argument:
+        if (name == "$all" and argument) or (name == "$words" and len(set(words_of(argument))) > 1):
             return all_of([self._in_elements(array, steps, each) for each in _single_tests(operator)])
         return {array: {"$elemMatch": self.of_steps((), steps, operator)}}

@@ -18,6 +18,7 @@ from ringhold.core.language.subclasses import Exact
 from ..._core.model_mismatch import ModelMismatch
 from ...operations import OrderBy
 from ..indexes.definitions import CASELESS, is_number
+from ..indexes.indexed_parts import is_searched
 from ..schema.descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
 from ..schema.models import path_choices
 from ..schema.paths import with_substitutes
@@ -143,7 +144,8 @@ def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collectio
     Every record that the model writes meets it. An older record may lack a field with a computed default, and the
     condition would leave that out, so for such a field it is the last resort.
     """
-    declared = [[it.partition(":")[0] for it in each._unsigned_fields] for each in getattr(model, "__indexes__", ())]
+    indexes = [each._unsigned_fields for each in getattr(model, "__indexes__", ())]
+    declared = [[it.removesuffix(CASELESS) for it in each] for each in indexes if is_searched(each, narrowed)]
     if not any(paths[0] == field.path for paths in declared):
         return {}
     # An index can serve without the condition if the filter narrows all its earlier fields, or this one as its first.
@@ -172,6 +174,7 @@ def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
     """How a sort reads the field: as an index of the model would, with defaults, earlier names and numbers as text."""
     try:
         read = IndexField.parse(field.stored + options)
+        read.check_has_value()
     except InvalidRequest as error:
         raise InvalidRequest(Reason.QUERY_INVALID, f"in the order, {error.message}") from None
     if not options:

@@ -13,7 +13,7 @@ from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import partial
-from itertools import starmap
+from itertools import islice, starmap
 from typing import Any
 from uuid import UUID
 
@@ -31,9 +31,10 @@ from ..._core.model_mismatch import ModelMismatch
 from ..._core.wire import CheckedFilter
 from ...operations import AnyOf, Filter, OrderBy
 from ...results import Record
-from ..indexes.definitions import CASELESS
+from ..indexes.definitions import CASELESS, WORDS
 from ..indexes.indexed_parts import (
     IndexedPaths,
+    is_searched,
     narrowed_paths,
     operators_of,
     paths_with_none,
@@ -438,15 +439,24 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
     return [descriptor_of_stored(model, each) for each in paths]
 
 
+def _paths_of(model: type, index: DeclaredIndex) -> list[str]:
+    """The `IndexedPaths.fields` of an existing index. A field that the model lacks has an empty path."""
+    pairs = zip(indexed_fields(model, index), definition_of(index).fields, strict=True)
+    return [(own.path if own else "") + (WORDS if its.is_words else "") for own, its in pairs]
+
+
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
     """Yields the fields and filters of each declared index whose first field is `narrowed`, and of the `undeclared`."""
     for declared in getattr(model, "__indexes__", ()):
-        if without_sign(declared.fields[0]).removesuffix(CASELESS) in narrowed:
-            fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
+        fields = [each.removesuffix(CASELESS) for each in declared._unsigned_fields]
+        if _may_serve(fields, narrowed):
             yield IndexedPaths(fields, [stored_filter(model, declared.filter)] if declared.filter else [])
     for index in undeclared:
-        fields = [each.path if each else "" for each in indexed_fields(model, index)]
-        yield IndexedPaths(fields, [index.filter] if index.filter else [])
+        yield IndexedPaths(_paths_of(model, index), [index.filter] if index.filter else [])
+
+
+def _may_serve(fields: Sequence[str], narrowed: Collection[str]) -> bool:
+    return fields[0] in narrowed and is_searched(fields, narrowed)
 
 
 class IndexUse(msgspec.Struct, array_like=True, frozen=True):
@@ -498,7 +508,7 @@ class PlannedSelection:
         """The use of the model's indexes, and of those that the cluster has on the records beside them."""
         model, narrowed = self._model, self._narrowed
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
-        serving = [each for each in covering if (first := indexed_fields(model, each)[0]) and first.path in narrowed]
+        serving = [each for each in covering if _may_serve(_paths_of(model, each), narrowed)]
         indexes = list(_indexed_paths(model, serving, narrowed))
         needs_index = not (self._may_scan or self.order.condition) and self.prefix == self._keys.indexed_prefix
         return IndexUse(
@@ -557,7 +567,7 @@ class PlannedSelection:
         indexes, assumed = [], []
         for index in filter(is_understood, ready_for_shard(self._keys, listed)):
             fields = [each for each in indexed_fields(self._model, index) if each is not None]
-            if (paths := [each.path for each in fields]) not in self._shard_indexes:
+            if (paths := list(filter(None, _paths_of(self._model, index)))) not in self._shard_indexes:
                 continue
             filters = [index.filter] if index.filter else []
             if not filters or PartialFilters(self._model, filters).required_by(self._given):
@@ -676,7 +686,7 @@ class PlannedSelection:
         if self.filter.unsent:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
         ranges = list(suggested_fields(self._given, (*ORDERS, "$prefix")))
-        equal = list(suggested_fields(self._given, ("$eq", "$in")))
+        equal = [*suggested_fields(self._given, ("$eq", "$in")), *islice(suggested_fields(self._given, ["$words"]), 1)]
         last = self.order.named if self.order.named and (needs_order or equal) else ranges[:1]
         equal = [*self._shard_condition(), *equal] if equal or last else equal
         equal = [path for path in dict.fromkeys(equal) if path not in map(without_sign, last)]

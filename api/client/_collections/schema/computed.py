@@ -126,7 +126,9 @@ def indexes_with_computed(model: type) -> frozenset[str]:
 def _paths_of(index: Any) -> list[tuple[str, ...]]:
     paths = []
     with suppress(AttributeError, ValueError, RecursionError, InvalidRequest):
-        paths += [tuple(names_of(each.removesuffix(":caseless"))) for each in index._unsigned_fields]
+        paths += [
+            tuple(names_of(each.removesuffix(":caseless").removesuffix(":words"))) for each in index._unsigned_fields
+        ]
         paths += _paths_in(json.loads(index.filter) if isinstance(index.filter, str) else index.filter, ())
     return paths
 

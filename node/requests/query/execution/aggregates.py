@@ -13,7 +13,7 @@ from ringhold.core.language.aggregates.aggregations import check_sizes, decode_a
 from ringhold.core.language.filters.parsing import parse_filter
 from ringhold.core.wire import page_token
 from ringhold.core.wire.positions import token_of
-from ringhold.node.state.statemachine.levels import not_enabled
+from ringhold.node.state.statemachine.levels import check_filter_enabled, not_enabled
 from ringhold.node.state.statemachine.query_spec import AggregateSpec
 from ringhold.ring.access import Permissions, Right
 from ringhold.ring.feature_levels import CLOCK_PERIODS_LEVEL
@@ -61,6 +61,7 @@ class Aggregates:
         aggregation = decode_aggregation(encoded)
         if aggregation.has_clock_period and topology.feature_level < CLOCK_PERIODS_LEVEL:
             raise not_enabled(CLOCK_PERIODS_LEVEL, topology.effective_level)
+        check_filter_enabled(aggregation.refuse_if, topology)
         wanted = parse_filter(criteria.filter or "{}")
         identity = [criteria.prefix, criteria.hash_tag, wanted.identity.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)

@@ -54,7 +54,7 @@ def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> 
     spec = QuerySpec(
         source=Source(NO_INDEX, selected_keys(request)),
         limits=PageLimits(limits.page_counted_max, limits.page_bytes_max, limits.page_examined_max),
-        test=RecordTest(filter=filter_of(request)),
+        test=RecordTest(filter=filter_of(request, topology)),
     )
     return QuerySelection(
         Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None

@@ -123,7 +123,7 @@ def _covering(wanted: Filter, facts: IndexFacts) -> Sliced[Access | None]:
 def _facts_of(index_id: int, viewed: ViewedGroups) -> IndexFacts | None:
     """None unless the entries of the index can be trusted in all groups. Those of 0.2.0 (FIRST_RULES) skip values."""
     definition = viewed.ready_index(index_id)
-    if definition is None or definition.rules == FIRST_RULES:
+    if definition is None or definition.rules == FIRST_RULES or definition.has_words:
         return None
     if not _has_no_nested_arrays(index_id, viewed):
         return None

@@ -9,7 +9,7 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from ringhold.core.language.filters.conditions import Condition, Or, all_of, paths_of
+from ringhold.core.language.filters.conditions import Condition, ElementMatch, Or, Words, all_of, paths_of
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
 from ringhold.core.language.indexes.index_fields import IndexField
 from ringhold.core.language.slicing import Sliced
@@ -24,6 +24,9 @@ from .readable_groups import ViewedGroups
 
 TRIES_MAX = 64
 """The most pairs of an index and a part of the filter that are examined for one read (P12)."""
+
+WORDS_MAX = 24
+"""This many words of a search are compared, the longest ones, so that tries remain for the other conditions."""
 
 
 class RivalIndex(Struct, frozen=True):
@@ -72,6 +75,7 @@ class RivalSearch:
         self, outer: Sequence[Condition], parts: Sequence[Condition], planned: IndexDefinition | None = None
     ) -> Sliced[list[Rival]]:
         """The rivals for the records that meet all conditions, in indexes that read a field of the `parts`."""
+        parts = [each for part in parts for each in _word_by_word(part)]
         names = [{path[0] for path in paths_of(part)} for part in parts]
         own_names = set[str]().union(*names)
         all_names = own_names.union([path[0] for each in outer for path in paths_of(each)])
@@ -85,10 +89,14 @@ class RivalSearch:
                 tried.append(selecting)
                 found += yield from self._in_index(index, [*outer, *parts])
             # Conditions on an array, as in `$all`, may be met by different elements. Each has its own entries.
-            of_first = [at for at, each in enumerate(names) if not each.isdisjoint(fields[0].steps[0].member_names)]
-            if len(of_first) > 1 and 0 not in index.single_places:
-                for chosen in of_first:
-                    kept = [part for at, part in enumerate(parts) if at == chosen or at not in of_first]
+            place = index.definition.words_place or 0
+            members = index.definition.fields[place].steps[0].member_names
+            of_field = [at for at, each in enumerate(names) if not each.isdisjoint(members)]
+            if index.definition.has_words:  # so has each word. The other conditions may select the fields before it
+                of_field = [at for at in of_field if isinstance(parts[at], Words | ElementMatch)]
+            if len(of_field) > 1 and (index.definition.has_words or place not in index.single_places):
+                for chosen in of_field:
+                    kept = [part for at, part in enumerate(parts) if at == chosen or at not in of_field]
                     found += yield from self._in_index(index, [*outer, *kept])
         for place, part in enumerate(parts):
             if isinstance(part, Or) and part.parts:
@@ -115,6 +123,17 @@ class RivalSearch:
             access = (yield from narrowed_access(access, scope)) or access
         ranges = [pairs] if (pairs := access.pairs_of_value) else (yield from access.ranges_in_slices())
         return [Ranges(index.definition.stored_name, tuple(ranges))]
+
+
+def _word_by_word(part: Condition) -> list[Condition]:
+    """Conditions that follow from one, with a single word of a search in each."""
+    if isinstance(part, Words):
+        return [Words(part.path, (word,)) for word in part.words[:WORDS_MAX]]
+    if isinstance(part, ElementMatch):
+        others = [each for each in parts_of(part.condition) if not isinstance(each, Words)]
+        words = [word for each in parts_of(part.condition) if isinstance(each, Words) for word in _word_by_word(each)]
+        return [ElementMatch(part.path, all_of([*others, it]), part.of_objects) for it in words[:WORDS_MAX]] or [part]
+    return [part]
 
 
 def selecting_part(definition: IndexDefinition, names: set[str]) -> tuple[bytes, object, list[IndexField]]:

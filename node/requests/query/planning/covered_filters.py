@@ -51,7 +51,7 @@ class Shown(NamedTuple):
 def is_covered(wanted: Filter, access: Access, scalar: Container[int] = ()) -> Sliced[bool]:
     """Whether the selected entries prove the filter, if the fields at the places in `scalar` are scalar."""
     definition = access.definition
-    if definition.has_positions:
+    if definition.has_positions or definition.has_words:
         return False
     of_index = () if definition.filter is None else parts_of(definition.filter.root)
     unproved = And(tuple([part for part in parts_of(wanted.root) if part not in of_index]))

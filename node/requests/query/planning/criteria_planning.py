@@ -16,7 +16,7 @@ from ringhold.api.errors import Reason, RingholdError, error_for, format_key
 from ringhold.api.limits import Limits, too_large
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ringhold.core.language.filters.conditions import And, ElementMatch, Or, paths_of
+from ringhold.core.language.filters.conditions import And, ElementMatch, Or, Words, paths_of
 from ringhold.core.language.filters.parsing import Filter, parse_call_filter
 from ringhold.core.language.indexes.index_definitions import DEFINITIONS_MAX, IndexDefinition
 from ringhold.core.language.indexes.index_values import encode_index_value
@@ -26,6 +26,7 @@ from ringhold.core.wire.hash_tags import tag_of, tagged_key
 from ringhold.core.wire.page_token import invalid_token
 from ringhold.node.base.runtime.slices import with_pauses
 from ringhold.node.state.statemachine.catalog import READY
+from ringhold.node.state.statemachine.levels import check_filter_enabled
 from ringhold.node.state.statemachine.query_spec import (
     NO_INDEX,
     RIVALS_MAX,
@@ -214,6 +215,7 @@ class CriteriaPlanning:
         preferences: Preferences,
     ) -> None:
         parsed = check_criteria(criteria, limits)
+        check_filter_enabled(parsed, topology)
         order, choice, reading, self._sort, counted_order, accepts_gap_refusal = preferences
         has_indexed_sorts = self._sort is not None and self._sort.may_use_index
         counted = parse_order([counted_order]) if counted_order else NO_ORDER
@@ -420,7 +422,9 @@ def _with_rivals(planned: QueryPlan, wanted: Wanted, catalog: KnownCatalog) -> Q
     """
     sort, root, prefix = planned.sort, planned.filter.root, wanted.criteria.prefix
     is_sorted = sort is not None and sort.sorting.index is None
-    has_several_conditions = isinstance(root, And | Or | ElementMatch)
+    has_several_conditions = isinstance(root, And | Or | ElementMatch) or (
+        isinstance(root, Words) and len(root.words) > 1
+    )
     if not (has_several_conditions or is_sorted) or (sort is not None and not is_sorted):
         return planned
     covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(prefix)))

@@ -25,6 +25,7 @@ from ringhold.core.language.filters.conditions import (
     OneOf,
     Or,
     Prefix,
+    Words,
 )
 from ringhold.core.language.indexes.conversions import Conversion, convert_text, start_of_day
 from ringhold.core.language.indexes.index_definitions import IndexDefinition
@@ -39,6 +40,7 @@ from ringhold.core.language.indexes.index_values import (
     encode_index_value,
 )
 from ringhold.core.language.indexes.time_zones import TimeZone
+from ringhold.core.language.indexes.words import word_value
 from ringhold.core.language.keys import prefix_end
 from ringhold.core.language.values.comparisons import Operand, Operator
 from ringhold.core.language.values.paths import Path, position_of
@@ -189,6 +191,9 @@ def _of_each_condition(
             values = _of_any([of_inner(field, scope.within(each)) for each in part.parts], scope)
         elif isinstance(part, ElementMatch):
             values = of_inner(field, scope.within(part.condition, part.path))
+        elif field.is_words:
+            if isinstance(part, Words) and _reads(field, scope.base + part.path, scope):
+                values = _related(Operator.EQUAL, word_value(part.words[0]))  # a leader may find a rarer one
         elif isinstance(part, Compare | OneOf | Prefix) and _reads(field, path := scope.base + part.path, scope):
             values = values_of_comparison(field, part, scope)
             if values is not None and scope.is_single(path):
@@ -249,6 +254,8 @@ def _default_within(field: IndexField, parent: Path) -> Values | None:
         entries = Deriver([IndexDefinition("default", b"", (field,))]).entries(b"", msgspec.json.encode(record))
     except NotIndexable:
         return None
+    if field.is_words:  # any word of the default finds all these records
+        return _related(Operator.EQUAL, entries[0][1]) if entries else None
     return _union([_related(Operator.EQUAL, value) for _, value in entries]) if entries else NULL
 
 

@@ -17,6 +17,7 @@ from ringhold.core.language.filters.conditions import (
     OneOf,
     Or,
     Prefix,
+    Words,
     paths_of,
 )
 from ringhold.core.language.filters.parsing import Filter
@@ -220,14 +221,16 @@ def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
     root = replace(root, reads_positions=True)  # as a new index does
     fields = yield from _suggested_fields(root, order)
     paths = list(map(own_path, fields))
+    has_words = any(each.is_words for each in fields)
     alike = [each for each in definitions if list(map(own_path, each.fields))[: len(paths)] == paths]
+    alike = [each for each in alike if each.has_words == has_words]
     is_declared = any(not other_directions(each, order) for each in alike)
     lacks_records = bool(fields) and not _has_entry(fields[0], root)
     conditions = [_without_value(fields[0])] if lacks_records and query.needs_values else []
     for definition in definitions:
         if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
             return Advice([obstacle]) if is_declared else Advice([obstacle, *conditions], fields, lacks_records)
-    usable = [each for each in query.usable if has_own_filter(each, root)]
+    usable = [each for each in query.usable if has_own_filter(each, root) and each.has_words == has_words]
     for definition in usable:
         if order.fields and order.place_in(definition) == 0 and not _has_entry(definition.fields[0], root):
             reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
@@ -247,6 +250,10 @@ def _mismatch(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     compared = {own_path(field): field for part in root.parts for field in _compared_fields(part, ())}
     compared |= {own_path(field): field for field in order.fields if field.conversion}
     yield CONDITION_WORK_BYTES * len(compared)
+    if definition.words_place is not None:
+        searched = definition.fields[definition.words_place]
+        if values_of(searched, root) is None and not compared.keys().isdisjoint(map(own_path, definition.fields)):
+            return f"{name} serves only filters with $words on {searched.path}"
     for field in definition.fields:
         wanted = compared.get(own_path(field))
         is_needed = field is first or own_path(field) in map(own_path, order.fields)
@@ -276,7 +283,7 @@ def _missing_conversion(
         if not prefix.startswith(definition.prefix) or list(map(own_path, definition.fields[: len(paths)])) != paths:
             continue
         for wanted, field in zip(needed, definition.fields, strict=False):
-            if wanted.conversion or not field.conversion:
+            if wanted.conversion or not field.conversion or field.is_words:
                 continue
             has = f"{named(definition)} has {field.path}:{field.conversion}"
             if own_path(field) in map(own_path, order.fields):
@@ -317,8 +324,10 @@ def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
     last = last or [field for field, values in found.values() if not values.are_points][:1]
     taken = {own_path(each)[0] for each in last}
     equalities: list[IndexField] = []
-    for path, (field, values) in sorted(found.items(), key=lambda each: each[1][1].count):
+    for path, (field, values) in sorted(found.items(), key=lambda each: (each[1][1].count, each[1][0].is_words)):
         # Fields within one member bound an index together only under further conditions, and so do many combinations.
+        if field.is_words and any(each.is_words for each in equalities):
+            continue
         if values.are_points and path[0] not in taken and (values.count == 1 or not equalities):
             equalities.append(field)
             taken.add(path[0])
@@ -338,8 +347,11 @@ def _compared_fields(condition: Condition, base: Path) -> Iterator[IndexField]:
             yield from _compared_fields(part, base)
     elif isinstance(condition, ElementMatch):
         yield from _compared_fields(condition.condition, base + condition.path)
-    elif isinstance(condition, Compare | OneOf | Prefix):
+    elif isinstance(condition, Compare | OneOf | Prefix | Words):
         steps = tuple(PathStep(escaped_name(name)) for name in base + condition.path)
+        if isinstance(condition, Words):
+            yield IndexField(steps, Conversion.WORDS)
+            return
         for operand in condition.operands[:1] if isinstance(condition, OneOf) else [condition.operand]:
             yield IndexField(steps, operand.conversion, operand.zone if operand.conversion == "datetime" else None)
 

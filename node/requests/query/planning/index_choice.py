@@ -87,6 +87,7 @@ def parse_order(texts: Sequence[str]) -> Order:
         fields = tuple(IndexField.parse(text[1:] if text.startswith(("-", "+")) else text) for text in texts)
         for field in fields:
             field.check_notation()
+            field.check_has_value()
     except InvalidRequest as error:
         raise invalid(f"in the order, {error.message}") from None
     if len(set(fields)) < len(fields):
@@ -133,6 +134,12 @@ class Access(NamedTuple):
     def is_bounded(self) -> bool:
         """Whether it is less than the whole index."""
         return self.selected[0] != ANY_VALUE
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether it selects words, if the index has them. A record without any has no entry in such an index."""
+        place = self.definition.words_place
+        return place is None or place < len(self.selected)
 
     @property
     def has_whole_values(self) -> bool:
@@ -255,7 +262,12 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     found = []
     for scope in scopes:
         access = Access(definition, (yield from _selected(definition, root, scope, order)), place)
-        if access.selected and access.equalities >= place and (may_read_all or access.is_bounded):
+        if (
+            access.selected
+            and access.equalities >= place
+            and access.is_complete
+            and (may_read_all or access.is_bounded)
+        ):
             found.append(access)
     return found[0] if len(found) == 1 else min(found, key=Access.rank, default=None)
 
@@ -297,7 +309,9 @@ def excludes_null(field: IndexField, root: Scope) -> bool:
 def serves_not_null(definition: IndexDefinition, root: Scope) -> bool:
     """Whether all matches are in an index unless it has gaps, which only its leaders know (index_gaps.py)."""
     first = definition.fields[0]
-    return not definition.has_positions and excludes_null(first, root) and has_own_filter(definition, root)
+    if definition.has_positions or definition.has_words:
+        return False
+    return excludes_null(first, root) and has_own_filter(definition, root)
 
 
 def has_all_records(definition: IndexDefinition, prefix: bytes) -> bool:

@@ -148,7 +148,7 @@ class SelectionPlanning(NamedPlanning):
                 matches_max=limits.page_examined_max if request.where or request.filter else limits.page_counted_max,
                 bytes_max=limits.page_bytes_max,
             ),
-            test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request)),
+            test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request, self._topology)),
             result=Output(fields=tuple(request.fields)),
         )
         return PlanShape(names, declared, spec)

@@ -19,6 +19,7 @@ from ringhold.core.language.filters.conditions import (
     Or,
     Prefix,
     Regex,
+    Words,
     paths_of,
 )
 from ringhold.core.language.filters.parsing import Filter
@@ -115,6 +116,8 @@ def shape_of(condition: Condition) -> Hashable:
             return Prefix, condition.path, _kind(condition.operand)
         case Regex():
             return Regex, condition.path
+        case Words():
+            return Words, condition.path
         case Not():
             return Not, shape_of(condition.part)
         case ElementMatch():

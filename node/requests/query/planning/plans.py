@@ -141,7 +141,8 @@ class KnownCatalog:
         found: dict[Path, list[tuple[KnownIndex, IndexField]]] = {}
         for index in self.lasting:
             for field in index.definition.fields:
-                found.setdefault(own_path(field), []).append((index, field))
+                if not field.is_words:  # it says nothing about the type of a string
+                    found.setdefault(own_path(field), []).append((index, field))
         return {
             path: fields
             for path, fields in found.items()

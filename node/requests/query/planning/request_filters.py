@@ -9,13 +9,16 @@ from ringhold.core.language.slicing import Result, Sliced
 from ringhold.core.wire.filtered import Filterable
 from ringhold.node.base.runtime.event_loop import next_slice
 from ringhold.node.base.runtime.slices import with_pauses
+from ringhold.node.state.statemachine.levels import check_filter_enabled
+from ringhold.ring.topology import Topology
 
 
-def filter_of(request: Filterable) -> Filter | None:
-    """The parsed filter; None if all records match. Raises InvalidRequest."""
+def filter_of(request: Filterable, topology: Topology) -> Filter | None:
+    """The parsed filter; None if all records match. Raises InvalidRequest and Unsupported."""
     if not request.filter:
         return None
     parsed = parse_call_filter(request.filter)
+    check_filter_enabled(parsed, topology)
     if parsed.is_empty:
         return None
     return parsed

@@ -3,6 +3,7 @@
 A *pair* is an index value with a key, and `Bounds` are a range of pairs.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from itertools import product
 from math import prod
@@ -117,6 +118,7 @@ def _equal_fields(value: bytes, definition: IndexDefinition | None) -> list[kv_p
 def selected_ranges(request: Selecting, definition: IndexDefinition | None, limits: Limits) -> list[Bounds]:
     """The selected pairs, in ascending order. `definition` is None for an index with explicit entries."""
     limits.check_index_name(request.index)
+    _check_has_values(definition)
     if definition is None and request.HasField("equals"):  # the most frequent query, without the detour
         limits.check_index_value(request.equals)
         return [keyspace.equals_bounds(request.equals)]
@@ -136,6 +138,13 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     if given and given[0].HasField("prefix") and not (definition and definition.descending):
         return [keyspace.prefix_bounds(ranges[0][0] or b"")]
     return [keyspace.range_bounds(*each) for each in ranges]
+
+
+def _check_has_values(definition: IndexDefinition | None) -> None:
+    """Refuses an index with `:words`. Its entries may be cut, and only a filter tests the records behind them."""
+    if definition is not None and definition.words_place is not None:
+        example = json.dumps({definition.fields[definition.words_place].path: {"$words": "some words"}})
+        raise invalid(f"index {format_key(definition.name.encode())} serves only a query with a filter like {example}")
 
 
 def _only_value(request: Selecting, definition: IndexDefinition) -> bytes | None:
@@ -159,6 +168,7 @@ def equal_values(
 
     `infers` and `floats` are `infer_types` and `floats` of IndexFilter.
     """
+    _check_has_values(definition)
     choices, _ = _choices(
         definition.name, _equal_fields(value, definition), definition, limits, infers=infers, floats=floats
     )

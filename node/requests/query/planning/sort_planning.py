@@ -160,6 +160,8 @@ def sort_index_of(sorting: Sorting, definition: IndexDefinition, root: Scope, pr
 def _shared_fields(sorting: Sorting, definition: IndexDefinition) -> int:
     if definition.has_positions:  # which elements a position combines depends on the other fields
         return 0
+    if definition.has_words:  # it lacks the records without words
+        return 0
     shared = 0
     for place, (field, indexed) in enumerate(zip(sorting.fields, definition.fields, strict=False)):
         is_inverted = (place in definition.descending) != (0 in definition.descending)

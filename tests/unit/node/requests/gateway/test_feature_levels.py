@@ -56,4 +56,4 @@ def test_a_new_operator_needs_a_gate():
     """Nodes of the minimum level know only these. Add another here together with its test above that level."""
     comparisons = {"$eq", "$gt", "$gte", "$lt", "$lte", "$ne", "$in", "$nin", "$exists", "$prefix", "$type", "$not"}
     others = {"$all", "$elemMatch", "$size", "$regex", "$options", "$regularExpression"}
-    assert set(FIELD_OPERATORS) == comparisons | others
+    assert set(FIELD_OPERATORS) == comparisons | others | {"$words"}  # client/queries/test_word_search.py
