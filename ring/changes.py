@@ -175,6 +175,41 @@ def eligible_machines(topology: Topology) -> set[str]:
     return {first_process_name(node.name) for node in topology.nodes if node.state in ELIGIBLE_STATES}
 
 
+def cancel_needed_decommissions(topology: Topology, down: Collection[str] = ()) -> Topology:
+    """Makes those LEAVING nodes JOINING without which there would be fewer copies than the replication factor asks for.
+
+    A decommission is checked when it begins, but another node may be removed later, or the factor raised. The processes
+    of a machine stay together, and machines that run are preferred to those with a node that is `down`.
+    """
+    factor = topology.replication_factor
+
+    def copies(each: Topology) -> tuple[int, int]:
+        return min(len(eligible_machines(each)), factor), sum(map(len, each.targets))
+
+    leaving: dict[str, list[str]] = {}
+    for node in sorted(topology.nodes, key=attrgetter("name")):
+        if node.state is NodeState.LEAVING:
+            leaving.setdefault(first_process_name(node.name), []).append(node.id)
+    for node_ids in sorted(leaving.values(), key=lambda ids: any(each in down for each in ids)):
+        if copies(topology) < (factor, factor * topology.partitions):
+            topology = max(topology, reinstate(topology, node_ids), key=copies)
+    return topology
+
+
+def held_back(topology: Topology, down: Collection[str]) -> list[NodeRecord]:
+    """The LEAVING nodes that must stay members, because too few of the other nodes or machines run."""
+    eligible = [node for node in topology.nodes if node.state in ELIGIBLE_STATES]
+    running = [first_process_name(node.name) for node in eligible if node.id not in down]
+    lacks_nodes = len(running) < min(len(eligible), topology.replication_factor)
+    lacks_machines = len(set(running)) < min(len(eligible_machines(topology)), topology.replication_factor)
+    return [
+        node
+        for node in topology.nodes
+        if node.state is NodeState.LEAVING
+        if lacks_nodes or (lacks_machines and first_process_name(node.name) not in running)
+    ]
+
+
 def recommission(topology: Topology, node_id: str) -> Topology:
     """Cancels the decommissioning of a node, or gives a VACATED one its share back. Raises TopologyChangeRefused.
 
@@ -323,16 +358,17 @@ def _with_description(known: NodeRecord, node: NodeDescriptor) -> NodeRecord:
     return replace(NodeRecord.of(node, known.state), cordoned=known.cordoned)
 
 
-def complete_moves(topology: Topology, members: Mapping[int, frozenset[str]]) -> Topology:
+def complete_moves(topology: Topology, members: Mapping[int, frozenset[str]], down: Collection[str] = ()) -> Topology:
     """Records completed moves, and the new states of nodes.
 
-    A JOINING node that has all of its replicas becomes NORMAL. A LEAVING node that has none left becomes REMOVED.
-    `members` has the nodes of each group whose newest configuration is committed and has no learners.
+    A JOINING node that has all of its replicas becomes NORMAL. A LEAVING node that has none left becomes REMOVED,
+    unless it is held back because of nodes that are `down`. `members` has the nodes of each group whose newest
+    configuration is committed and has no learners.
     """
     reached = {group for group in topology.groups if members.get(group) == frozenset(topology.targets_of(group))}
     pending = {node_id for group in topology.groups if group not in reached for node_id in topology.targets_of(group)}
     is_complete = all(group in members for group in topology.groups)
-    held = frozenset[str]().union(*members.values()) if is_complete else frozenset[str]()
+    held = {node.id for node in held_back(topology, down)}.union(*members.values())
     changed = [
         replace(node, state=NodeState.NORMAL if node.state is NodeState.JOINING else NodeState.REMOVED)
         for node in topology.nodes

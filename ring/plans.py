@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import chain, count, islice
 from typing import TypeAlias
 
-from .changes import admit, eligible_machines
+from .changes import admit, eligible_machines, held_back
 from .node import NodeDescriptor
 from .placement import ELIGIBLE_STATES, eligible_count, load_bounds, partition_shortage
 from .topology import SYSTEM_GROUP, NodeState, Topology
@@ -43,7 +43,10 @@ class LoadChange:
 
 @dataclass(frozen=True, slots=True)
 class TopologyPlan:
-    """The effect of a change: the `bytes` copied, the minimum `seconds`, and `warnings` about the new topology."""
+    """The effect of a change: the `bytes` copied, the minimum `seconds`, and `warnings` about the new topology.
+
+    `seconds` is 0 if there is no estimate: the rate is unlimited, or moves wait for nodes that are down.
+    """
 
     moves: tuple[ReplicaMove, ...]
     loads: tuple[LoadChange, ...]
@@ -74,12 +77,13 @@ def plan_change(
         removing = tuple(node_id for node_id in holders if node_id not in wanted)
         if adding or removing:
             moves.append(ReplicaMove(group, adding, removing, bytes_of.get(group, 0) * len(adding)))
+    waiting = sum(any(each in down for each in move.adding) or not _leader(held[move.group], down) for move in moves)
     return TopologyPlan(
         moves=tuple(moves),
         loads=_loads(before, after, (held, targets), bytes_of, down),
         bytes=sum(move.bytes for move in moves),
-        seconds=_bytes_of_busiest_node(moves, held, after) / bytes_per_s if bytes_per_s else 0.0,
-        warnings=(*_down_nodes(after, moves, down), *_warnings(after), *_last_machine(before, after)),
+        seconds=_bytes_of_busiest_node(moves, held, after) / bytes_per_s if bytes_per_s and not waiting else 0.0,
+        warnings=(*_down_nodes(after, waiting, down), *_warnings(after), *_last_machine(before, after)),
     )
 
 
@@ -159,16 +163,19 @@ def sole_member_advice(name: str) -> str:
     )
 
 
-def _down_nodes(after: Topology, moves: Sequence[ReplicaMove], down: Collection[str]) -> Iterator[str]:
-    """Warns of the replicas that a plan leaves on nodes that are down, or sends to them."""
+def _down_nodes(after: Topology, waiting: int, down: Collection[str]) -> Iterator[str]:
+    """Warns of the replicas that a plan leaves on nodes that are down, and of the moves that are `waiting` for such."""
     holders = {*chain.from_iterable(after.targets), *after.system_voters}
     names = sorted(node.name for node in after.nodes if node.id in down and node.id in holders)
-    if not names:
-        return
-    subject = f"The node {names[0]} is" if len(names) == 1 else f"The nodes {', '.join(names)} are"
-    waiting = sum(any(node_id in down for node_id in move.adding) for move in moves)
-    effect = f", so {waiting} of the moves can't finish" if waiting else ""
-    yield f"{subject} down{effect}. Start what is down, or remove it if it is gone."
+    if names or waiting:
+        subject = f"The node {names[0]} is" if len(names) == 1 else f"The nodes {', '.join(names)} are"
+        effect = f", so {waiting} of the moves can't finish" if waiting else ""
+        yield f"{subject if names else 'Nodes are'} down{effect}. Start what is down, or remove it if it is gone."
+    if staying := ", ".join(sorted(node.name for node in held_back(after, down))):
+        yield (
+            f"Too few other nodes run for {after.replication_factor} copies, so {staying} can't leave yet. "
+            "Removing a node that is down may cancel the decommission."
+        )
     if leaderless := sum(not _leader(ids, down) for ids in after.targets):
         yield f"{_partitions(leaderless)} too few running replicas for a majority after this change."
     if not _leader(after.system_voters, down):

@@ -627,7 +627,8 @@ class ClusterChange:
 
     * `epoch`: the epoch of the new topology, or the current epoch in a dry run.
     * `bytes`: the total amount of data to copy.
-    * `seconds`: the minimum time for copying it at the configured snapshot rate, or 0 if the rate is unlimited.
+    * `seconds`: the minimum time for copying it at the configured snapshot rate, or 0 if the rate is unlimited or
+      moves wait for nodes that are down.
     * `warnings`: messages about goals that the new topology does not meet.
     * `effective_replication_factor`: the lowest number of replicas of any partition after the change.
     * `feature_level`: the feature level after the change.

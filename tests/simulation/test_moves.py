@@ -272,6 +272,57 @@ def test_a_decommission_that_waits_for_a_dead_node_ends_with_its_removal() -> No
     run_without_faults(scenario)
 
 
+def test_a_removal_cancels_a_decommission_that_would_leave_too_few_copies() -> None:
+    """Both changes say so, and the node gets its replicas back."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(20)
+        dead = await cluster.join()
+        await cluster.wait_until_settled()
+        dead.crash(0.0, silently=True)
+        cluster.machines.remove(dead)
+        await pass_time(10)  # until gossip reports the node as dead
+        leaving = await cluster.change_topology(ClusterOperation(decommission="n1"))
+        assert "so n1 can't leave yet" in " ".join(leaving.warnings)
+        await pass_time(3)
+        removal = await cluster.change_topology(ClusterOperation(remove=dead.name))
+        assert "cancels the decommission of n1" in " ".join(removal.warnings)
+        await cluster.wait_until_settled()
+        assert all(cluster.nodes_holding(group) == {"n1", "n2", "n3"} for group in cluster.topology.groups)
+        await cluster.check_records(20, "n1")
+
+    run_without_faults(scenario)
+
+
+@pytest.mark.exhaustive
+def test_a_node_is_neither_removed_nor_replaced_while_its_return_would_end_an_outage() -> None:
+    """Once the other node is back, the namesake takes its place."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(20)
+        await cluster.join()
+        await cluster.join()
+        await cluster.wait_until_settled()
+        voters = {*cluster.topology.system_voters}
+        pair = next(ids for each in cluster.topology.targets if len((ids := {*each[:2]}) & voters) < 2)
+        lost, returning = (each for each in cluster.machines if each.node_id in pair)
+        other = next(each.name for each in cluster.machines if each.node_id not in pair)
+        for machine in (lost, returning):
+            machine.crash(0.0, silently=True)
+        namesake = cluster.simulator.new_machine(lost.name)
+        namesake.boot()
+        await pass_time(20)
+        for dry_run in (False, True):
+            with pytest.raises(RingholdError, match="too few of the other replicas run"):
+                await cluster.change_topology(ClusterOperation(remove=lost.name), dry_run=dry_run, through=other)
+        assert cluster.state(lost.name) is NodeState.NORMAL
+        returning.boot()
+        await cluster.wait_until(lambda: cluster.state(lost.name) is NodeState.REMOVED)
+        await cluster.check_records(20, other)
+
+    run_without_faults(scenario)
+
+
 def test_a_removal_that_would_destroy_a_majority_is_refused() -> None:
     """With two replicas each group needs both. The node stays a member, so that it can return.
 

@@ -81,8 +81,9 @@ def remove_node(
 ) -> None:
     """Remove a dead node that will never come back.
 
-    Its replicas are rebuilt on other nodes. The command is rejected until the other nodes agree that it is dead, and if
-    a partition could never regain a majority without it.
+    Its replicas are rebuilt on other nodes. The command is rejected until the other nodes agree that it is dead, and
+    while one of its partitions has no running majority without it. It cancels the decommission of another node if too
+    few would remain.
     """
     from ringhold.core.wire.changes import check_node_name
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias
 
-from ringhold.ring.changes import with_missing_replicas
+from ringhold.ring.changes import eligible_machines, with_missing_replicas
 from ringhold.ring.topology import (
     EPOCH_MAX,
     SYSTEM_GROUP,
@@ -80,7 +80,13 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
 
 
 def _with_all_replicas(recovered: Topology, groups: Sequence[GroupPlan]) -> Topology:
-    """Plan the moves that give the groups their replicas back, because a running cluster places none by itself."""
+    """Plan the moves that give the groups their replicas back, because a running cluster places none by itself.
+
+    If too few other machines have survived, the nodes that were leaving stay.
+    """
+    if len(eligible_machines(recovered)) < recovered.replication_factor:
+        nodes = (replace(n, state=NodeState.NORMAL) if n.state is NodeState.LEAVING else n for n in recovered.nodes)
+        recovered = replace(recovered, nodes=tuple(nodes))
     lost = {group.group for group in groups if group.verdict is GroupVerdict.LOST}
     placed = with_missing_replicas(replace(recovered, epoch=recovered.epoch - 1), lost)
     return replace(placed, epoch=recovered.epoch)

@@ -4,7 +4,7 @@ Any node accepts a request. The leader of the system group executes it, or for a
 Operations are idempotent: they name a node and the state that it should have.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 
@@ -109,19 +109,25 @@ class AdminCommands:
             if request.dry_run and placements.space.unmeasured:
                 await self._router.clock.sleep(MEASURE_S)
                 placements = await self._placement_collector.collect_with_sizes(current)
+            down = {node.id for node in current.nodes if self._is_down(node.id)}
             if request.operations[0].raise_feature_level:
                 before, after = await self._cluster_upgrade.raise_level(is_dry_run=request.dry_run)
             else:
                 run = topology_changes.dry_run if request.dry_run else topology_changes.commit
-                before, after = await run(partial(self._apply_operations, request, author, placements))
-        down = {node.id for node in before.nodes if self._is_down(node.id)}
+                before, after = await run(partial(self._apply_operations, request, author, placements, down))
         topology_plan = await self._run_in_thread(
             lambda: plan_change(before, after, placements.bytes_of, self._snapshot_bytes_per_s, down)
         )
+        warnings = list(topology_plan.warnings)
+        if kept := ", ".join(cancelled_decommissions(request, before, after)):
+            warnings.append(
+                f"This cancels the decommission of {kept}, because partitions would have too few copies otherwise. "
+                "Add a node or lower the replication factor before you repeat it."
+            )
         room_of = {node: room.room_bytes for node, room in placements.space.rooms.items()}
         if full := sorted(node_names(after, overfilled_by(after, placements, room_of))):
-            warning = f"there is not enough disk space on {', '.join(full)}: moves will wait until there is"
-            topology_plan = replace(topology_plan, warnings=(*topology_plan.warnings, warning))
+            warnings.append(f"there is not enough disk space on {', '.join(full)}: moves will wait until there is")
+        topology_plan = replace(topology_plan, warnings=tuple(warnings))
         return change_response(topology_plan, after, before.epoch if request.dry_run else after.epoch)
 
     def _is_down(self, node_id: str) -> bool:
@@ -134,6 +140,7 @@ class AdminCommands:
         request: cluster_pb2.ChangeRequest,
         author: Author | None,
         placements: CollectedPlacements,
+        down: Collection[str],
         topology: Topology,
     ) -> Topology:
         """Apply all operations as one epoch. Raises AccessDenied, ChangeRefused, InvalidRequest or InvalidTopology."""
@@ -141,8 +148,8 @@ class AdminCommands:
         for operation in request.operations:
             after = self._apply_operation(operation, after, placements, is_dry_run=request.dry_run)
         changes.check_copies_remain(topology, after)
-        check_majorities(topology, after, placements)
-        return topology.as_single_epoch(after)
+        check_majorities(topology, after, placements, down)
+        return topology.as_single_epoch(changes.cancel_needed_decommissions(after, down))
 
     def _apply_operation(
         self,
@@ -178,6 +185,14 @@ def allowed_for(author: Author | None, topology: Topology) -> Topology:
     """Returns the topology. Raises AccessDenied unless its rules let the author change the cluster."""
     check_author(author, Right.CLUSTER_CHANGE, topology.access)
     return topology
+
+
+def cancelled_decommissions(request: cluster_pb2.ChangeRequest, before: Topology, after: Topology) -> list[str]:
+    """The names of the nodes that were to leave and now stay, although the request does not ask for that."""
+    leaving = {node.name for node in before.nodes if node.state is NodeState.LEAVING}
+    leaving.update(operation.decommission for operation in request.operations)
+    leaving.difference_update(operation.recommission for operation in request.operations)
+    return sorted(node.name for node in after.nodes if node.name in leaving and node.state is NodeState.JOINING)
 
 
 def check_dead(name: str, member: Member | None) -> None:

@@ -213,5 +213,5 @@ class NodeAdmission:
         namesakes = (described.node_by_name(node.name) for node in new)
         replaced = [node.id for node in namesakes if node is not None]
         after = admit(described, new, replaced)
-        check_majorities(topology, after, placements)
+        check_majorities(topology, after, placements, down=set(self._ended_since))
         return topology.as_single_epoch(after)

@@ -204,15 +204,14 @@ class Rebalancer:
     async def _settle(self, collected: CollectedPlacements) -> None:
         """Commit which groups and nodes are settled, unless the topology has changed since the round began."""
         before, members = collected.topology, collected.members
-        after = before if before.is_settled else complete_moves(before, members)
+        down = {node.id for node in before.nodes if not self._is_alive(node.id)}
+        after = before if before.is_settled else complete_moves(before, members, down)
         now = self._clock.now()
         if after is before or (now < self._progress_due_at and not after.is_settled):
             return
         nodes = sum(node.state is not NodeState.REMOVED for node in before.nodes)
         self._progress_due_at = now + nodes * PROGRESS_S_PER_NODE
         try:
-            await self._topology_changes.commit(
-                lambda topology: complete_moves(topology, members) if topology.epoch == before.epoch else topology
-            )
+            await self._topology_changes.commit(lambda topology: after if topology.epoch == before.epoch else topology)
         except NOT_COMMITTED as error:
             self._log("settled_moves_not_committed", reason=str(error))

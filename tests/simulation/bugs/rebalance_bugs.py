@@ -158,10 +158,10 @@ def node_removed_while_holding_replicas() -> Iterator[None]:
     """A leaving node becomes REMOVED as soon as it is no target, although it still has replicas."""
 
     def make(original: Any) -> Any:
-        def settle(topology: Topology, members: Any) -> Topology:
+        def settle(topology: Topology, members: Any, down: Any) -> Topology:
             imagined = {group: frozenset(topology.targets_of(group)) for group in topology.groups}
             leaves = any(node.state is NodeState.LEAVING for node in topology.nodes)
-            return original(topology, imagined if leaves else members)  # type: ignore[no-any-return]
+            return original(topology, imagined if leaves else members, down)  # type: ignore[no-any-return]
 
         return settle
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from contextlib import nullcontext
 from dataclasses import replace
+from functools import reduce
 from math import ceil
 
 import pytest
@@ -14,6 +15,7 @@ from ringhold.ring.changes import (
     TopologyChange,
     TopologyChangeRefused,
     admit,
+    cancel_needed_decommissions,
     check_copies_remain,
     check_machine_may_leave,
     complete_moves,
@@ -409,6 +411,52 @@ def test_a_decommission_keeps_the_copies(
             check_copies_remain(before, after)
         after = with_replication_factor(after, int(str(refusal.value)[-2]))
     check_copies_remain(before, after)
+
+
+def with_leaving(names: str, leaving: str) -> Topology:
+    nodes = [replace(node_record(name), name=name, zone="", host=name[0]) for name in names.split()]
+    return reduce(decommission, leaving.split(), initial_topology("demo", "c1", 16, 3, nodes))
+
+
+@pytest.mark.parametrize(
+    ("names", "leaving", "change", "down", "staying"),
+    [
+        ("a b c d", "d", lambda old: remove(old, "a"), "", "d"),
+        ("a b c d e", "d", lambda old: remove(old, "a"), "", ""),
+        ("a b c d e", "d e", lambda old: remove(old, "a"), "", "d"),
+        ("a b c d e", "d e", lambda old: remove(old, "a"), "d", "e"),
+        ("a b c d e", "d e", lambda old: remove(old, "e"), "", ""),
+        ("a b c d", "d", lambda old: with_replication_factor(remove(old, "a"), 2), "", ""),
+        ("a b c d", "d", lambda old: with_replication_factor(old, 4), "", "d"),
+        ("a b c d e", "e", lambda old: remove(set_cordoned(old, "b", cordoned=True), "a"), "", "e"),
+        ("a b b~2 c d d~2", "d d~2", lambda old: remove(old, "a"), "", "d d~2"),
+        ("a b b~2 c c~2", "c~2", lambda old: remove(old, "a"), "", ""),
+        ("a a~2 a~3 a~4", "a~4", lambda old: remove(old, "a~3"), "", "a~4"),
+    ],
+)
+def test_a_later_change_cancels_only_the_decommissions_that_would_cost_copies(names, leaving, change, down, staying):
+    after = cancel_needed_decommissions(change(with_leaving(names, leaving)), down.split())
+    assert [node.id for node in after.nodes if node.state is NodeState.JOINING] == staying.split()
+    assert {len(ids) for ids in after.targets} == {after.replication_factor}
+
+
+@pytest.mark.parametrize(
+    ("names", "leaving", "down", "state"),
+    [
+        ("a b c d", "d", "a", NodeState.LEAVING),
+        ("a b c d", "d", "d", NodeState.REMOVED),
+        ("a b c d e", "d", "a", NodeState.REMOVED),
+        ("a b b~2 c d", "d", "a", NodeState.LEAVING),
+        ("a b b~2 c d", "d", "b~2", NodeState.REMOVED),
+        ("a b b~2 c c~2", "c~2", "a", NodeState.REMOVED),
+        ("a a~2 a~3 a~4", "a~4", "", NodeState.REMOVED),
+        ("a a~2 a~3 a~4", "a~4", "a~2", NodeState.LEAVING),
+    ],
+)
+def test_a_node_without_replicas_leaves_only_while_enough_others_run(names, leaving, down, state):
+    topology = with_leaving(names, leaving)
+    members = {group: frozenset(topology.targets_of(group)) for group in topology.groups}
+    assert complete_moves(topology, members, down.split()).node(leaving).state is state
 
 
 @pytest.mark.parametrize(("factor", "is_refused"), [(3, True), (2, False)])

@@ -233,3 +233,12 @@ def test_a_node_that_is_down_leads_nothing_and_is_warned_of() -> None:
     )
     emptied = placed(before, (("a", "b", "c"),) * 4)
     assert plan_change(before, emptied, {}, 0, down={"d"}).warnings == plan_change(before, emptied, {}, 0).warnings
+
+
+@pytest.mark.parametrize(("down", "seconds"), [("", 1.0), ("a", 1.0), ("ab", 0.0), ("d", 0.0)])
+def test_a_move_that_waits_for_a_node_has_no_duration(down: str, seconds: float) -> None:
+    """It needs its target, and a majority of the present replicas."""
+    before = topology([A, B, C, D], (("a", "b", "c"),), 3)
+    planned = plan_change(before, placed(before, (("d", "b", "c"),)), {1: 100}, 100, down=set(down))
+    assert planned.seconds == seconds
+    assert any("1 of the moves can't finish" in each for each in planned.warnings) == (not seconds)

@@ -23,7 +23,7 @@ from ringhold.node.control.quorum_recovery.plans import (
 from ringhold.node.control.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
 from ringhold.node.control.quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
 from ringhold.node.state.raft.configuration import Configuration, ReplicaDescriptor
-from ringhold.ring.changes import vacate
+from ringhold.ring.changes import decommission, vacate
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 THREE = topology("abc")
@@ -115,6 +115,16 @@ def test_the_old_replicas_of_a_vacated_node_are_used_only_if_no_others_survive()
     assert {group.verdict for group in alone.groups} == {GroupVerdict.UNCERTAIN}
     assert alone.topology.node("c").state is NodeState.NORMAL
     assert ["all writes since it died" in " ".join(summarize(plan)) for plan in (with_newer, alone)] == [False, True]
+
+
+@pytest.mark.parametrize(("survivors", "state"), [("abe", NodeState.NORMAL), ("abce", NodeState.LEAVING)])
+def test_a_leaving_node_stays_if_too_few_others_survive(survivors: str, state: NodeState) -> None:
+    """Its decommission would leave two copies at a factor of three."""
+    known = decommission(topology("abcdef"), "e")
+    copies = [copy("adf", group=group) for group in known.groups]
+    plan = make_plan(report("a", known, *copies), *(without(report(n, known), known.groups) for n in survivors[1:]))
+    assert plan.topology.node("e").state is state
+    assert {len(targets) for targets in plan.topology.targets} == {3}
 
 
 def test_the_latest_topology_is_used() -> None:

@@ -59,6 +59,15 @@ def test_a_removal_must_leave_each_group_a_majority(replication_factor, count, i
         check_majorities(before, after, CollectedPlacements(before))
 
 
+@pytest.mark.parametrize(("replication_factor", "down", "is_refused"), [(3, 1, False), (3, 2, True), (5, 2, False)])
+def test_a_removal_waits_while_a_group_of_the_node_has_no_majority(replication_factor, down, is_refused):
+    """Nothing could be rebuilt, and starting the node would end the outage."""
+    before = founded(5, replication_factor)
+    ids = [node.id for node in before.nodes[:down]]
+    with pytest.raises(TopologyChangeRefused, match="too few of the other replicas") if is_refused else nullcontext():
+        check_majorities(before, remove(before, ids[0]), CollectedPlacements(before), ids)
+
+
 def test_a_second_removal_waits_until_the_first_node_is_replaced():
     """The targets no longer name the first node, but the groups still count it as a voter."""
     first, second, third, fourth = (node.id for node in founded(4, 3).nodes)
